@@ -45,6 +45,8 @@ class Change:
     """A line for each kind of input whose earlier value git does not have."""
     added_acceptances: Sequence[Accepted]
     added_waivers: Sequence[str]
+    has_same_tests: bool
+    """Whether the settings are the same, and only the template or Terraform names each changed file."""
 
     @classmethod
     def since(cls, commit: str, repository: Repository, request: Request) -> Change:
@@ -65,6 +67,7 @@ class Change:
         reasons = sorted({name for name, affected in files if TEMPLATE in affected})
         reasons.sort(key=lambda name: TEMPLATE not in repository.rule.readers_of(name))  # the template's own first
         keys = sorted(key for key in {*old.keys, *new.keys} if old.keys.get(key) != new.keys.get(key))
+        readers = [repository.rule.readers_of(name) for name, affected in files if TESTS in affected]
         return cls(
             of_base=before,
             of_branch=now,
@@ -74,6 +77,7 @@ class Change:
             not_compared=list(not_compared(repository)),
             added_acceptances=[one for one in new.acceptances if one not in accepted],
             added_waivers=[line for line in _waivers(new) if line not in waived],
+            has_same_tests=not (keys or ACCEPTANCES in parts) and all(some and TESTS not in some for some in readers),
         )
 
     @property

@@ -16,7 +16,7 @@ from nomad_testkit.nightly.night import ExampleRun, Review
 from nomad_testkit.nightly.output.files import begin_outputs
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.base_night import run_base_night
-from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, TEMPLATE, TESTS
+from nomad_testkit.nightly.review.fingerprint import TEMPLATE
 from nomad_testkit.nightly.review.inputs import Change, Repository, repository_for
 from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
 from nomad_testkit.nightly.review.remembering import is_of_working_tree, version_of
@@ -176,7 +176,7 @@ class ReviewMode(Mode):
                 if not example.planned[1].versions:
                     self._validate(example)  # an invalid configuration is bad input, as in a night
             # That session has today's settings, so they have to be the base's.
-            elif _has_failed_after_the_plan(example) and self._review.change.parts.isdisjoint((TESTS, ACCEPTANCES)):
+            elif _has_failed_after_the_plan(example) and self._review.change.has_same_tests:
                 self.screen.step("base", "rolling it out over itself, to see whether that fails too")
                 tests = roll_start(example, self.screen).require_verdict().tests
                 known = example.inherited = dict(example.inherited)

@@ -179,7 +179,7 @@ def test_a_failure_of_the_base_is_not_the_branchs(sessions):
 @pytest.mark.parametrize(("of_base", "exits"), [("long", 0), ("short", 1)])
 def test_a_failed_rollout_is_tried_on_the_base(sessions, of_base, exits):
     on_main({"infra/outage": of_base})
-    review({"infra/outage": "long", "infra/boot.sh": "second"}, exits=exits)
+    review({"packer/a.pkr.hcl": "# new", "infra/outage": "long", "infra/boot.sh": "second"}, exits=exits)
     assert sessions.versions == ["first", "second", "first"]
 
 
