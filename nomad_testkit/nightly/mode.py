@@ -113,13 +113,14 @@ class NightMode(Mode):
     def keep(self) -> None:
         """Update the repository's baseline, and delete the earlier nights."""
         night = self.night
+        is_reusable = self._fingerprint and is_of_working_tree(night, self._fingerprint)
         for example in night.examples if night.is_releasable else ():
             with night.only_warning("the repository's baseline is not updated"):
                 update_own_baseline(example, self.screen.say)
         with night.only_warning("no review can reuse these results"):
-            if self._fingerprint and is_of_working_tree(night, self._fingerprint):
+            if is_reusable and (fingerprint := todays_fingerprint(night)):  # now with the new baseline
                 is_whole = not any(one.judged[1].missing for one in night.examples)
-                self.nights.versions.add(version_of(night, self._fingerprint, with_findings=is_whole))
+                self.nights.versions.add(version_of(night, fingerprint, with_findings=is_whole))
         with night.only_warning("earlier nights are not all deleted"):
             delete_earlier(night, self.store)
 

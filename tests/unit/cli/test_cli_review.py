@@ -345,3 +345,11 @@ def test_reverting_what_made_the_nights_red_needs_no_acceptance(nights, bad):
     answer = review(revert)
     assert (answer["review"]["revert"], answer["from_ami"], nights.old_user_data) == (True, good["ami"], ["first"])
     assert not review({"infra/boot.sh": "more than a revert"}, exits=1)["review"]["revert"]
+
+
+def test_a_night_that_writes_the_repositorys_baseline_is_reused(nights, sessions):
+    on_main({"pytest.ini": f"{INI}nomad_baseline = known.json\n"})
+    nights.night(True)
+    on_main({})
+    review({"infra/boot.sh": "second"})
+    assert sessions.versions == ["first", "second"]
