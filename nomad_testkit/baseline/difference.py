@@ -20,7 +20,7 @@ from nomad_testkit.baseline.record import (
     Value,
     kind_of,
 )
-from nomad_testkit.baseline.sources.findings import finding_value, rule_of
+from nomad_testkit.baseline.sources.findings import finding_item, finding_value, rule_of
 from nomad_testkit.baseline.sources.host import INHERITED
 from nomad_testkit.baseline.units import with_unit
 from nomad_testkit.baseline.wording import by_patterns, in_words
@@ -112,7 +112,7 @@ class Difference:
     def _items(self) -> list[str]:
         """List what it has become, whatever it was: the last of several accepted changes then covers their sum."""
         if self.section == FINDINGS:
-            return [finding_value(self.key) + (f" is {self.new}" if self.old is not None else "")]
+            return [finding_item(self.key, self.new)]
         state = "is gone" if self.new is None else f"is {in_words(self.new)}"
         if isinstance(self.old, list):
             now = self.new if isinstance(self.new, list) else []

@@ -191,7 +191,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
             def begin() -> None:
                 if change.after.from_example:  # the test of the upgrade reports the first plan
                     require_none(upgrade.obstacles(accepted.accepts))
-                    reported.update(one.id for one in upgrade.failures)
+                    reported.update(value for one in upgrade.failures for value in one.values)
                 begin_rehearsal()
                 used.take_snapshots()  # now with the jobs
 
@@ -211,7 +211,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
             for old, new in change.pairs:
                 error.add_note(_difference(nomad_cluster, nomad_settings, old, new))
         raise
-    require_none([one for one in upgrade.failures if one.id not in reported])
+    require_none([one for one in upgrade.failures if not reported.issuperset(one.values)])
 
 
 def _difference(cluster: Cluster, settings: Settings, old: str, new: str) -> str:

@@ -43,10 +43,25 @@ def finding_value(key: str) -> str:
     return re.sub(r"<id> \([^()]*\)", "<id>", key.partition(": ")[2])
 
 
+def finding_item(key: str, measure: Value) -> str:
+    """Return what is accepted of a finding, with its measure if its rule has one.
+
+    >>> finding_item("disk-space: / is #% full", 80)
+    '/ is #% full (<20 -25%> left)'
+    """
+    if isinstance(measure, bool) or not isinstance(measure, int):
+        return finding_value(key)
+    worse = next((rule.worse for rule in rules() if rule.id == rule_of(key)), None)
+    if worse == "fuller":
+        return f"{finding_value(key)} (<{100 - measure} -25%> left)"
+    return f"{finding_value(key)} (<{measure} {'-' if worse == 'lower' else '+'}25%>)"
+
+
 def finding_result(entry: Entry, outcome: Outcome) -> Result:
     """Return a finding as a result. The comparison gives the same finding the same id."""
-    value = finding_value(key_of(entry.rule, entry.found))
-    return Result(FINDING, entry.rule, outcome, str(entry), entry.remedy, (value,), hosts=entry.hosts)
+    ((key, measure),) = facts_of([(entry.rule, entry.found)]).items()
+    items, old = (finding_item(key, measure),), (finding_value(key),)
+    return Result(FINDING, entry.rule, outcome, str(entry), entry.remedy, items, hosts=entry.hosts, sentences=old)
 
 
 def not_checked(rule: str) -> dict[str, Value]:

@@ -76,7 +76,7 @@ def keys_of(failures: Iterable[Result]) -> frozenset[Key]:
     """Return what the same failures have on another deployment."""
     keys: set[Key] = set()
     for one in failures:
-        values = one.values if one.kind in _BY_VALUE else ("",)
+        values = one.masked_values if one.kind in _BY_VALUE else ("",)
         keys.update((one.id, value) for value in values)
     return frozenset(keys)
 

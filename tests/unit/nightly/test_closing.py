@@ -153,7 +153,7 @@ def test_a_night_may_pass_without_a_build_or_a_test(monkeypatch: pytest.MonkeyPa
 )
 def test_a_unit_is_shown_but_never_accepted(section: str, key: str, value: int, shown: str) -> None:
     result = Difference("clients", section, key, value, None, is_loss=True).result()
-    assert (result.cause.rpartition("was ")[2], result.values) == (shown, (f"is gone, was {value}",))
+    assert (result.cause.rpartition("was ")[2], result.sentences) == (shown, (f"is gone, was {value}",))
 
 
 def test_clusters_are_named_by_their_purpose() -> None:

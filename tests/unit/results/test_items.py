@@ -9,8 +9,10 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
+from nomad_testkit.audit.result import Entry
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import ROLE, Group, Record, Value
+from nomad_testkit.baseline.sources.findings import finding_result
 from nomad_testkit.baseline.views.network import compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles
 from nomad_testkit.errors import Cause, CheckFailed
@@ -50,6 +52,10 @@ def job(text: str) -> list[Result]:
     return of_job(JobEvent("nt-1", "api", "api.hcl", "", "", "fails", text, failed=True))
 
 
+def finding(text: str) -> list[Result]:
+    return [finding_result(Entry("error", "disk-space", (), text), FAILED)]
+
+
 def action(hosts: str, groups: Sequence[str] = ("web",)) -> list[Result]:
     places = places_of({"nomad_clients": groups})
     places |= {f"{group}-{number}": places[group] for group in groups for number in range(3)}
@@ -82,6 +88,7 @@ def action(hosts: str, groups: Sequence[str] = ("web",)) -> list[Result]:
         (check, "web-1 {}", "lacks the driver a", "is missing the driver a", "is missing the driver b"),
         (job, "{} on web-0", "api[0] gets HTTP 404", "api[1] gets HTTP 404", "api[0] gets HTTP 503"),
         (job, "api lost {0}1 of 4{0} requests, with a longest outage of {0}.0 s", "2", "3", "30"),
+        (finding, "/ is {}% full", "85", "87", "99"),
         (action, "{}", "web-0", "web-1", "web-0 web-1"),
         (action, "{}", "web-0 web-1", "web-2", "web-0 web-1 web-2"),
     ],
