@@ -11,7 +11,9 @@ from functools import partial
 from pathlib import Path
 
 from nomad_testkit.ec2.machines.boot_budget import Slot
-from nomad_testkit.ec2.machines.runtime import Cloud, Exit, PowerAction, Runtime, log_end
+from nomad_testkit.ec2.machines.nspawn.guest import NspawnGuest
+from nomad_testkit.ec2.machines.qemu.guest import QemuGuest
+from nomad_testkit.ec2.machines.runtime import Cloud, Exit, Guest, PowerAction, log_end
 from nomad_testkit.ec2.machines.spec import EXPLANATION, MachineSpec
 from nomad_testkit.errors import MachineError, TestkitError
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
@@ -29,12 +31,13 @@ _ENDING = (PowerAction.STOP, PowerAction.TERMINATE)
 class Machine:
     """One machine. A thread runs it from each launch or start until it stops."""
 
-    def __init__(self, spec: MachineSpec, layers: tuple[Path, ...], cloud: Cloud, runtime: Runtime) -> None:
+    def __init__(self, spec: MachineSpec, layers: tuple[Path, ...], cloud: Cloud) -> None:
         self.spec = spec
         self.layers = layers
         self._cloud = cloud
         self._folder = cloud.folder / spec.instance_id
-        self.guest = runtime.create(spec, layers, self._folder)
+        kind = QemuGuest if spec.is_virtual else NspawnGuest
+        self.guest: Guest = kind(spec, layers, self._folder, cloud)
         self._lock = threading.Lock()
         self._requested = PowerAction.RUN
         self._forced = False

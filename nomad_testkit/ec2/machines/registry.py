@@ -9,11 +9,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage
 from nomad_testkit.ec2.machines.machine import Machine
-from nomad_testkit.ec2.machines.nspawn.guest import NspawnRuntime
-from nomad_testkit.ec2.machines.qemu.guest import QemuGuest, QemuRuntime
-from nomad_testkit.ec2.machines.runtime import Cloud, PowerAction, Runtime
+from nomad_testkit.ec2.machines.qemu.guest import QemuGuest
+from nomad_testkit.ec2.machines.qemu.image import boot_facts, merged
+from nomad_testkit.ec2.machines.runtime import Cloud, PowerAction
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
 from nomad_testkit.ec2.machines.volumes import VolumeStore
 from nomad_testkit.ec2.vpc.network import HostLink, add_addresses, apply_rules, translation
@@ -34,8 +35,6 @@ class Machines:
 
     def __init__(self, images: ImageStore, cloud: Cloud) -> None:
         self._images, self._cloud = images, cloud
-        self._containers = NspawnRuntime(cloud)
-        self._virtual_machines = QemuRuntime(cloud)
         self._machines: dict[str, Machine] = {}
         self._volumes = VolumeStore(cloud.folder / "volumes")
         self._contents: set[str] = set()
@@ -45,8 +44,7 @@ class Machines:
 
     def launch(self, spec: MachineSpec) -> None:
         """Boot a new host; events report its state."""
-        runtime: Runtime = self._virtual_machines if spec.is_virtual else self._containers
-        machine = Machine(spec, self._images.layers(spec.image_id), self._cloud, runtime)
+        machine = Machine(spec, self._images.layers(spec.image_id), self._cloud)
         self._machines[spec.instance_id] = machine
         machine.start()
         for device, volume in spec.volumes.items():
@@ -136,7 +134,8 @@ class Machines:
 
     def boot_facts(self, image_id: str) -> dict[str, str]:
         """Return the fields of an image's `BootFacts`. Raises TestkitError."""
-        return asdict(self._virtual_machines.boot_facts(self._images.layers(image_id)))
+        with merged(self._images.layers(image_id), self._cloud.folder) as tree:
+            return asdict(boot_facts(HostRoot(tree)))
 
     def virtual_machine(self, instance_id: str) -> dict[str, Any]:
         """Describe a virtual machine, also a terminated one. Raises MachineError for a container."""

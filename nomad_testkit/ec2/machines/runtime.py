@@ -16,7 +16,7 @@ from nomad_testkit.ec2.machines.isolation import IdPool, Isolation
 from nomad_testkit.ec2.machines.kernel.record import Record
 from nomad_testkit.ec2.machines.layers import ImageStore
 from nomad_testkit.ec2.machines.sizes import HostSizes
-from nomad_testkit.ec2.machines.spec import MachineEvents, MachineSpec, Volume
+from nomad_testkit.ec2.machines.spec import MachineEvents, Volume
 from nomad_testkit.ec2.vpc.network import HostLink
 from nomad_testkit.ssh import CommandResult
 
@@ -72,7 +72,7 @@ class Exit:
 
 
 class Guest(Protocol):
-    """One host, from its launch to its termination."""
+    """One host, from its launch to its termination. Its constructor returns at once: the API waits meanwhile."""
 
     simulated: Record
     """What it only pretends to do."""
@@ -111,10 +111,3 @@ class Guest(Protocol):
 
     def destroy(self) -> None:
         """Remove its disk and its network interface; it does not run."""
-
-
-class Runtime(Protocol):
-    """A kind of host."""
-
-    def create(self, spec: MachineSpec, layers: tuple[Path, ...], folder: Path) -> Guest:
-        """Return a guest that keeps its files in `folder`. It returns at once: the API waits meanwhile."""

@@ -45,17 +45,6 @@ _REPEAT_SECONDS, _SHUTDOWN_LOOK = 5.0, 0.25
 """Seconds between two signals to an init that shuts down, and between two looks at it."""
 
 
-class NspawnRuntime:
-    """Creates the containers of a cloud."""
-
-    def __init__(self, cloud: Cloud) -> None:
-        self._cloud = cloud
-
-    def create(self, spec: MachineSpec, layers: tuple[Path, ...], folder: Path) -> NspawnGuest:
-        """Return a container that has not been prepared yet."""
-        return NspawnGuest(spec, layers, folder, self._cloud)
-
-
 class NspawnGuest:
     """A container; `runtime.Guest` describes the methods."""
 

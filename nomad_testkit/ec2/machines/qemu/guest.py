@@ -17,7 +17,7 @@ from nomad_testkit.ec2.machines.kernel.record import Record
 from nomad_testkit.ec2.machines.layers import ImageStore
 from nomad_testkit.ec2.machines.qemu import accelerator, additions, boot_code, disks, hardware
 from nomad_testkit.ec2.machines.qemu.bundled_image import undo_tuning
-from nomad_testkit.ec2.machines.qemu.image import BootFacts, boot_facts, merged
+from nomad_testkit.ec2.machines.qemu.image import boot_facts, merged
 from nomad_testkit.ec2.machines.qemu.jail import Jail
 from nomad_testkit.ec2.machines.qemu.process import QemuProcess
 from nomad_testkit.ec2.machines.qemu.tap import Tap
@@ -32,22 +32,6 @@ _QEMU_BYTES = 3 << 29
 """What QEMU needs besides the guest's memory, most of it for translated code."""
 _VOLUME_SECONDS = 120.0
 _MOST_LOG_BYTES = 4 << 20
-
-
-class QemuRuntime:
-    """Creates the virtual machines of a cloud."""
-
-    def __init__(self, cloud: Cloud) -> None:
-        self._cloud = cloud
-
-    def boot_facts(self, layers: tuple[Path, ...]) -> BootFacts:
-        """Tell whether an image can be booted, and with which kernel. Raises MachineError and ImageError."""
-        with merged(layers, self._cloud.folder) as tree:
-            return boot_facts(HostRoot(tree))
-
-    def create(self, spec: MachineSpec, layers: tuple[Path, ...], folder: Path) -> QemuGuest:
-        """Return a virtual machine that has not been prepared yet."""
-        return QemuGuest(spec, layers, folder, self._cloud)
 
 
 class QemuGuest:
