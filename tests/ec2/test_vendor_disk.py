@@ -11,7 +11,7 @@ import pytest
 import vendor_disks
 
 from nomad_testkit.ec2.machines.disk.layout import layout_of
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.qemu import disks
 from nomad_testkit.ec2.machines.qemu.image import boot_facts
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
@@ -88,7 +88,7 @@ def written(vendors: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator
         file.write(SWAP_HEADER)
         file.truncate(2 * MIB)
     with disks.new_disk(2) as disk:
-        disks.write_root(tree, (), layout_of(HostRoot(tree)), disk, image_gib=1)
+        disks.write_root(tree, (), layout_of(ImageRoot(tree)), disk, image_gib=1)
         yield disks.path_of(disk)
 
 
@@ -118,7 +118,7 @@ def test_a_swap_file_has_only_its_own_holes(written: Path, name: str, blocks: in
 
 
 def test_a_root_of_xfs_is_not_booted(tmp_path: Path) -> None:
-    root = HostRoot(tmp_path)
+    root = ImageRoot(tmp_path)
     assert boot_facts(root).obstacle == "the AMI has no kernel"
     root.write("boot/vmlinuz-6.1.0", "")
     root.write("etc/fstab", "UUID=5d1b2c3e / xfs defaults 1 1\n")

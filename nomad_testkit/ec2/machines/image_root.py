@@ -15,6 +15,7 @@ from pathlib import Path
 from nomad_testkit.ec2.machines.syscalls import closing_fd, open_in_root
 
 _FOLDER_MODE = 0o755
+_LARGEST = 16 << 20
 
 
 class ImageRoot:
@@ -59,6 +60,18 @@ class ImageRoot:
         """Read a regular file; None if it does not exist, or if `follow` is false and the path is a link."""
         content = self.start(name, -1) if follow or not self.is_link(name) else None
         return None if content is None else content.decode(errors="surrogateescape")
+
+    def text(self, name: str) -> str:
+        """Read a regular file up to a limit; empty if it is missing."""
+        return (self.start(name, _LARGEST) or b"").decode(errors="replace")
+
+    def names(self, folder: str) -> list[str]:
+        """List a folder; empty if it is missing."""
+        try:
+            with self._opened() as root, closing_fd(open_in_root(root, folder, os.O_RDONLY | os.O_DIRECTORY)) as opened:
+                return sorted(os.listdir(opened))  # noqa: PTH208 - a path could leave the root
+        except OSError:
+            return []
 
     def write(self, name: str, text: str, *, mode: int = 0o644) -> None:
         """Write a file and make the folders above it. A link or another special file at this path is replaced.

@@ -9,7 +9,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage
 from nomad_testkit.ec2.machines.machine import Machine
 from nomad_testkit.ec2.machines.qemu.guest import QemuGuest
@@ -135,7 +135,7 @@ class Machines:
     def boot_facts(self, image_id: str) -> dict[str, str]:
         """Return the fields of an image's `BootFacts`. Raises TestkitError."""
         with merged(self._images.layers(image_id), self._cloud.folder) as tree:
-            return asdict(boot_facts(HostRoot(tree)))
+            return asdict(boot_facts(ImageRoot(tree)))
 
     def virtual_machine(self, instance_id: str) -> dict[str, Any]:
         """Describe a virtual machine, also a terminated one. Raises MachineError for a container."""

@@ -7,7 +7,7 @@ import pytest
 from nomad_testkit.ec2.machines.disk import grub_menu
 from nomad_testkit.ec2.machines.disk.importing import keep_expected
 from nomad_testkit.ec2.machines.disk.layout import layout_of
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.qemu.image import expected_kernel
 from nomad_testkit.ec2.vpc.dhcp import response
 from nomad_testkit.ec2.vpc.network import HostLink
@@ -37,8 +37,8 @@ submenu 'Advanced options' $menuentry_id_option 'gnulinux-advanced-1' {
 """
 
 
-def image(folder: Path, default: str = "0", *, first: str = NEW) -> HostRoot:
-    root = HostRoot(folder)
+def image(folder: Path, default: str = "0", *, first: str = NEW) -> ImageRoot:
+    root = ImageRoot(folder)
     for version in (OLD, NEW):
         (folder / "boot/grub").mkdir(parents=True, exist_ok=True)
         (folder / f"boot/vmlinuz-{version}").touch()

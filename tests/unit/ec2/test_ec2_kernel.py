@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.fuse import WRITABLE
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.kernel.modules import REQUESTS, Modules, kernel_of
 from nomad_testkit.ec2.machines.kernel.settings import Sysctls
 from nomad_testkit.ec2.machines.kernel.stock import is_stock_value, stock_sysctls
@@ -84,7 +84,7 @@ KERNEL = {
     ],
 )
 def test_modprobe_needs_a_module_of_the_newest_kernel(name: str, module: str | None, tmp_path: Path) -> None:
-    root, changes = HostRoot(files(tmp_path, KERNEL)), []
+    root, changes = ImageRoot(files(tmp_path, KERNEL)), []
     modules = Modules(root, lambda kind, name, pid: changes.append((kind, name)))
     assert kernel_of(root) == "6.8.0-10-aws"
     if module is None:
@@ -104,7 +104,7 @@ def test_modprobe_needs_a_module_of_the_newest_kernel(name: str, module: str | N
 def test_bridge_is_hidden_only_if_the_images_kernel_lacks_it(
     texts: dict[str, str], shown: bool, tmp_path: Path
 ) -> None:
-    assert ("bridge" in Modules(HostRoot(files(tmp_path, texts)), lambda *_: None).names("")) == shown
+    assert ("bridge" in Modules(ImageRoot(files(tmp_path, texts)), lambda *_: None).names("")) == shown
 
 
 def test_the_distributions_own_sysctls_are_not_the_users(tmp_path: Path) -> None:
@@ -113,6 +113,6 @@ def test_the_distributions_own_sysctls_are_not_the_users(tmp_path: Path) -> None
         "etc/sysctl.d/10-ptrace.conf": "kernel.yama.ptrace_scope = 1\n",
         "etc/sysctl.d/10-mine.conf": "vm.swappiness = 1\n",
     }
-    stock = stock_sysctls(HostRoot(files(tmp_path, texts)))
+    stock = stock_sysctls(ImageRoot(files(tmp_path, texts)))
     written = [("kernel/sysrq", "16"), ("kernel/sysrq", "0"), ("kernel/yama/ptrace_scope", "1"), ("vm/swappiness", "1")]
     assert [is_stock_value(stock, *one) for one in written] == [True, False, True, False]

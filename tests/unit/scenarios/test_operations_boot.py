@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from nomad_testkit import setup
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.qemu.image import boot_facts
 from nomad_testkit.ec2.machines.spec import POWERED_ON
 from nomad_testkit.errors import Cause, MachineError, TestkitError
@@ -197,4 +197,4 @@ def test_only_a_stand_in_is_excused_from_nvme(
     for name in names:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text("kernel/drivers/nvme/host/nvme.ko\nkernel/drivers/net/virtio_net.ko\n")
-    assert ("NVMe" in boot_facts(HostRoot(tmp_path)).obstacle) == is_skipped
+    assert ("NVMe" in boot_facts(ImageRoot(tmp_path)).obstacle) == is_skipped

@@ -7,7 +7,7 @@ import shlex
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.modules import version_order
 
 MENU = "boot/grub/grub.cfg"
@@ -35,7 +35,7 @@ class Menu:
     """Such as ``0``, ``1>2``, a title or an id."""
 
     @classmethod
-    def of(cls, root: HostRoot) -> Menu:
+    def of(cls, root: ImageRoot) -> Menu:
         """Read an image's menu; it is empty if there is none."""
         text = root.text(MENU)
         # The last one counts: the one before it is for grub-reboot.
@@ -64,13 +64,13 @@ class Menu:
         return any(one.kernel == kernel for top in self.entries for one in (top, *top.entries))
 
 
-def installed_kernels(root: HostRoot) -> list[str]:
+def installed_kernels(root: ImageRoot) -> list[str]:
     """List the versions of the kernels in /boot, the newest one last."""
     versions = [name.removeprefix(_KERNEL) for name in root.names("boot") if name.startswith(_KERNEL)]
     return sorted(versions, key=version_order)
 
 
-def booted_kernel(root: HostRoot) -> str:
+def booted_kernel(root: ImageRoot) -> str:
     """Return the kernel that an instance of an image would run; empty if the image has none."""
     installed = installed_kernels(root)
     started = Menu.of(root).started

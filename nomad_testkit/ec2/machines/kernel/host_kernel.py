@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import TypeVar
 
 from nomad_testkit.ec2.machines.host_mounts import show_files
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel import calls
 from nomad_testkit.ec2.machines.kernel.fuse import DEVICE, FileSystem, Tree
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.kernel.limits import Limits
 from nomad_testkit.ec2.machines.kernel.modules import Modules
 from nomad_testkit.ec2.machines.kernel.record import SYS_FILES, SYSCTLS, UNAVAILABLE, Record
@@ -49,7 +49,7 @@ class HostKernel:
     """For the host with its files in `folder`, and its root at the user id `base`."""
 
     def __init__(self, folder: Path, base: int, record: Record) -> None:
-        self._root, self._base, self._record = HostRoot(folder / "root"), base, record
+        self._root, self._base, self._record = ImageRoot(folder / "root"), base, record
         self.swap = Swap(base, folder / "swaps", record)
         self._shown = threading.Event()
         self._most_files = _USUAL_NR_OPEN

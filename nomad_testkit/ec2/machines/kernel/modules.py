@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
 
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.fuse import FOLDER, WRITABLE, Entry, failure
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.kernel.record import COMMANDS, MODULES, SYS_FILES, UNKNOWN_MODULES
 
 REQUESTS = ".modprobe"
@@ -26,7 +26,7 @@ def version_order(version: str) -> list[int]:
     return [int(part) for part in re.findall(r"[0-9]+", version)]
 
 
-def kernel_of(root: HostRoot) -> str:
+def kernel_of(root: ImageRoot) -> str:
     """Return the version of the newest kernel of an image, which its boot loader would start; empty if it has none."""
     indexed = [
         version
@@ -36,7 +36,7 @@ def kernel_of(root: HostRoot) -> str:
     return max(indexed, key=version_order, default="")
 
 
-def find_module(root: HostRoot, version: str, name: str) -> list[str]:
+def find_module(root: ImageRoot, version: str, name: str) -> list[str]:
     """List the module that a name or alias stands for in a kernel, and those that it needs; none if there is none."""
 
     def index(kind: str) -> str:
@@ -57,7 +57,7 @@ def find_module(root: HostRoot, version: str, name: str) -> list[str]:
     return [name] if any(len(it) > 2 and it[0] == "install" and _plain(it[1]) == name for it in settings) else []
 
 
-def _configuration(root: HostRoot) -> Iterator[str]:
+def _configuration(root: ImageRoot) -> Iterator[str]:
     for folder in _CONFIGURATION:
         for name in root.names(folder):
             if name.endswith(".conf"):
@@ -83,7 +83,7 @@ class Modules:
 
     names_stay = False
 
-    def __init__(self, root: HostRoot, changed: Callable[[str, str, int], None]) -> None:
+    def __init__(self, root: ImageRoot, changed: Callable[[str, str, int], None]) -> None:
         self._root, self._changed = root, changed
         self._loaded: dict[str, dict[str, str]] = {}
         # Nomad offers bridge networks only if it finds this one. The machine's kernel loads it for the first bridge.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 
 _UNITS = re.compile(
     r"/(dev-hugepages\.mount|(apport|containerd|docker|haveged|kdump[\w-]*"
@@ -32,7 +32,7 @@ def is_stock_file(path: str) -> bool:
     return bool(_IN_ETC.fullmatch(Path(path).stem))
 
 
-def stock_sysctls(root: HostRoot) -> set[tuple[str, str]]:
+def stock_sysctls(root: ImageRoot) -> set[tuple[str, str]]:
     """Return the paths below /proc/sys that the files of the distribution set, each with its value."""
     files = [f"usr/lib/sysctl.d/{name}" for name in root.names("usr/lib/sysctl.d")]
     files += [f"etc/sysctl.d/{one}" for one in root.names("etc/sysctl.d") if is_stock_file(one)]

@@ -8,7 +8,6 @@ from pathlib import Path
 from nomad_testkit.ec2.machines.disk.grub_menu import booted_kernel
 from nomad_testkit.ec2.machines.disk.layout import Layout
 from nomad_testkit.ec2.machines.image_root import ImageRoot
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.kernel.tools import REAL_MODPROBE
 from nomad_testkit.files.scripts import script
 
@@ -49,7 +48,7 @@ def _covered(grub: str) -> tuple[str, ...]:
     return f"usr/sbin/{grub}-probe", f"usr/bin/{grub}-mkrelpath", f"usr/sbin/{grub}-install"
 
 
-def install_boot_tools(root: HostRoot) -> None:
+def install_boot_tools(root: ImageRoot) -> None:
     """Write the stand-ins to a new disk. Raises OSError."""
     grub = _grub_of(root)
     for path, name in _SCRIPTS.items():
@@ -67,7 +66,7 @@ def install_boot_tools(root: HostRoot) -> None:
         root.write(path, script(__file__, _SCRIPTS[_TOOLS]), mode=0o755)
 
 
-def describe_disk(root: HostRoot, layout: Layout) -> None:
+def describe_disk(root: ImageRoot, layout: Layout) -> None:
     """Give the stand-ins their answers before a boot; a reboot may start another kernel. Raises OSError."""
     grub = _grub_of(root)
     # The deepest first, so that the first match for a path is its partition.
@@ -85,7 +84,7 @@ def describe_disk(root: HostRoot, layout: Layout) -> None:
     _link_installed(root, grub)
 
 
-def _link_installed(root: HostRoot, grub: str) -> None:
+def _link_installed(root: ImageRoot, grub: str) -> None:
     """Put the stand-ins of the installed programs in PATH. A dangling link would fail `chmod +x /usr/local/bin/*`."""
     for name in _programs(grub):
         local = f"usr/local/bin/{name}"

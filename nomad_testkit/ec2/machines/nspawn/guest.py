@@ -15,9 +15,9 @@ from typing import IO
 from nomad_testkit.ec2.machines import container_storage, old_systemd
 from nomad_testkit.ec2.machines.disk.layout import Layout, layout_of
 from nomad_testkit.ec2.machines.host_mounts import show_sysfs, unmount
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.isolation import Isolation, mount_mapped, user_namespace
 from nomad_testkit.ec2.machines.kernel.host_kernel import HostKernel
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.kernel.record import Record
 from nomad_testkit.ec2.machines.kernel.tools import install_kernel_tools
 from nomad_testkit.ec2.machines.layers import ImageStore, inject, inject_for_old_systemd
@@ -184,7 +184,7 @@ class NspawnGuest:
         with self._mounted_layers(lower):
             name = self.spec.instance_id
             run("mount", "-t", "overlay", "-o", options, name, "root", error=MachineError, cwd=self._folder)
-            root = HostRoot(self.root, owner=self.base)
+            root = ImageRoot(self.root, owner=self.base)
             layers = [self._folder / layer for layer in lower]
             container_storage.create(self.disk.parent, layers, root, owner=self.base)
         cloud = self._cloud
@@ -227,7 +227,7 @@ class NspawnGuest:
         first = self.spec.volumes if self._is_first_boot else ()
         self._is_first_boot = False
         volumes = [*self.volumes, *(AttachedVolume("", Path(), device) for device in first)]
-        root = HostRoot(self.root, owner=self.base)
+        root = ImageRoot(self.root, owner=self.base)
         with contextlib.suppress(OSError):  # a host with a full disk still boots
             install_tools(root, {volume.links[-1] for volume in volumes})
             describe_disk(root, self._layout)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.spec import MachineSpec
 from nomad_testkit.ec2.machines.volumes import AttachedVolume
 from nomad_testkit.files.scripts import script
@@ -47,7 +47,7 @@ _RULES = ("etc/udev/rules.d", "lib/udev/rules.d")
 _EBS = "Amazon Elastic Block Store"
 
 
-def add_command_port(root: HostRoot) -> None:
+def add_command_port(root: ImageRoot) -> None:
     """Let the host run the cloud's scripts, from early in its boot on."""
     root.write(_COMMAND_PORT, script(__file__, "command_port.sh"), mode=0o755)
     root.write(f"{_UNITS}/embedded-ec2-commands.service", _COMMAND_UNIT)
@@ -55,7 +55,7 @@ def add_command_port(root: HostRoot) -> None:
         root.write(f"{_UNITS}/{target}.target.d/50-embedded-ec2.conf", "[Unit]\nWants=embedded-ec2-commands.service\n")
 
 
-def lift_time_limits(root: HostRoot) -> None:
+def lift_time_limits(root: ImageRoot) -> None:
     """Keep systemd from giving up on what is only slow because it is emulated.
 
     The wait for a device keeps its limit, but only begins once udev is done. So one that is missing fails as on EC2.
@@ -66,7 +66,7 @@ def lift_time_limits(root: HostRoot) -> None:
     root.write(f"{_UNITS}/sysinit.target.d/51-embedded-ec2.conf", "[Unit]\nWants=embedded-ec2-settle.service\n")
 
 
-def keep_addresses(root: HostRoot) -> None:
+def keep_addresses(root: ImageRoot) -> None:
     """Turn address randomization off, unless the AMI's own sysctls turn it on.
 
     QEMU translates a library anew for each address at which it is loaded, which doubles the time of every start.
@@ -74,12 +74,12 @@ def keep_addresses(root: HostRoot) -> None:
     root.write("usr/lib/sysctl.d/00-embedded-ec2.conf", "kernel.randomize_va_space = 0\n")
 
 
-def has_ebs_rules(root: HostRoot) -> bool:
+def has_ebs_rules(root: ImageRoot) -> bool:
     """Return whether an image has udev rules that give volumes the names that their launch has asked for."""
     return any(_EBS in root.text(f"{folder}/{name}") for folder in _RULES for name in root.names(folder))
 
 
-def name_devices(root: HostRoot, spec: MachineSpec, volumes: Mapping[str, str]) -> None:
+def name_devices(root: ImageRoot, spec: MachineSpec, volumes: Mapping[str, str]) -> None:
     """Give QEMU's devices the names that they would have on EC2; `volumes` has the ids by the requested devices.
 
     udev makes a volume's names from data that only EBS has. So it gets those that the AMI's rules would give it.

@@ -9,7 +9,7 @@ from typing import IO
 
 from nomad_testkit.ec2.machines.disk import layout as layouts
 from nomad_testkit.ec2.machines.disk.layout import CORE_IMAGE, SECTOR, Layout
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.errors import MachineError
 from nomad_testkit.programs import complete
 
@@ -24,7 +24,7 @@ _FIRST_SECTOR_AT, _OTHER_SECTORS_AT = 0x5C, 0x1F4
 _NOBODY = "65534"
 
 
-def uses_uefi(root: HostRoot, layout: Layout, *, preferred: bool) -> bool:
+def uses_uefi(root: ImageRoot, layout: Layout, *, preferred: bool) -> bool:
     """Return whether an image is booted with UEFI rather than a BIOS."""
     if layout.is_vendors:
         has_bios = any(root.start(layouts.HEAD, _CODE_BYTES) or b"") or _is_reinstalled(root, layout)
@@ -34,13 +34,13 @@ def uses_uefi(root: HostRoot, layout: Layout, *, preferred: bool) -> bool:
     return has_uefi and (preferred or not has_bios)
 
 
-def _is_reinstalled(root: HostRoot, layout: Layout) -> bool:
+def _is_reinstalled(root: ImageRoot, layout: Layout) -> bool:
     return layouts.core_digest(root) not in ("", layout.core_digest)
 
 
 def install_missing_grub(tree: Path, layout: Layout, *, uefi: bool) -> None:
     """Do what a vendor would have done, for an image that came without a disk. Raises MachineError and OSError."""
-    root = HostRoot(tree)
+    root = ImageRoot(tree)
     is_installed = root.is_file(_REMOVABLE) if uefi else _is_reinstalled(root, layout)
     if layout.is_vendors or is_installed:
         return
@@ -54,7 +54,7 @@ def install_missing_grub(tree: Path, layout: Layout, *, uefi: bool) -> None:
     _write(root, _REMOVABLE if uefi else CORE_IMAGE, _core_image(tree, platform, layout.grub_prefix, modules))
 
 
-def _write(root: HostRoot, name: str, content: bytes) -> None:
+def _write(root: ImageRoot, name: str, content: bytes) -> None:
     root.write(name, content.decode(errors="surrogateescape"))
 
 
@@ -71,7 +71,7 @@ def _core_image(tree: Path, platform: str, prefix: str, modules: list[str]) -> b
         return core.read()
 
 
-def write_boot_code(root: HostRoot, layout: Layout, disk: IO[bytes]) -> None:
+def write_boot_code(root: ImageRoot, layout: Layout, disk: IO[bytes]) -> None:
     """Write what the vendor's disk had outside of its file systems, and then any newer GRUB. Raises MachineError."""
     first = min(one.start for one in layout.partitions)
     head = root.start(layouts.HEAD, first * SECTOR) or b""
@@ -85,7 +85,7 @@ def write_boot_code(root: HostRoot, layout: Layout, disk: IO[bytes]) -> None:
     disk.flush()
 
 
-def _embed_grub(root: HostRoot, layout: Layout, disk: IO[bytes]) -> None:
+def _embed_grub(root: ImageRoot, layout: Layout, disk: IO[bytes]) -> None:
     """Write boot.img and core.img to the disk, as grub-bios-setup does."""
     start, sectors = 1, min(one.start for one in layout.partitions) - 1
     if layout.table == "gpt":

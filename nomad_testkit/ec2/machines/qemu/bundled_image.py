@@ -10,7 +10,7 @@ import re
 
 from nomad_testkit.ec2.machines.disk import fstab
 from nomad_testkit.ec2.machines.disk.layout import BUNDLED, EFI, ROOT, Layout
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.vpc.network import RESOLVER_ADDRESSES
 
 _UNITS = "etc/systemd/system"
@@ -36,7 +36,7 @@ _GROWTH = "growpart: {mode: auto}\nresize_rootfs: true\n"
 _MOUNT_OPTIONS = {ROOT: "rw,errors=remount-ro 0 1", EFI: "defaults 0 0"}
 
 
-def undo_tuning(root: HostRoot, layout: Layout, search_domain: str) -> None:
+def undo_tuning(root: ImageRoot, layout: Layout, search_domain: str) -> None:
     """Change the files of an image that is built on the bundled one; leave any other as it is. Raises OSError."""
     if not root.is_file(BUNDLED):
         return

@@ -16,7 +16,6 @@ from nomad_testkit.ec2.machines.disk import layout as layouts
 from nomad_testkit.ec2.machines.disk.importing import is_plain_folder
 from nomad_testkit.ec2.machines.disk.layout import BOOT, EFI, ROOT, SECTOR, Layout, Partition
 from nomad_testkit.ec2.machines.image_root import ImageRoot
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
 from nomad_testkit.ec2.machines.qemu.boot_code import write_boot_code
 from nomad_testkit.ec2.machines.qemu.file_systems import bytes_of, write_ext4, write_fat
 from nomad_testkit.errors import MachineError
@@ -52,7 +51,7 @@ def write_root(tree: Path, layers: tuple[Path, ...], layout: Layout, disk: IO[by
     disk.truncate(snapshot_bytes)
     _write_table(layout, path_of(disk))
     disk.truncate(volume_bytes)
-    write_boot_code(HostRoot(tree), layout, disk)
+    write_boot_code(ImageRoot(tree), layout, disk)
     _empty(tree, layouts.FOLDER)
     ImageRoot(tree).remove_empty_folder(layouts.FOLDER)
 

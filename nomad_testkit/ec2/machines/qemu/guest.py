@@ -12,7 +12,7 @@ from typing import IO, Any
 from nomad_testkit import programs
 from nomad_testkit.ec2.machines import trust
 from nomad_testkit.ec2.machines.disk.layout import layout_of
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.record import Record
 from nomad_testkit.ec2.machines.layers import ImageStore
 from nomad_testkit.ec2.machines.qemu import accelerator, additions, boot_code, disks, hardware
@@ -69,7 +69,7 @@ class QemuGuest:
     def _make_root_disk(self) -> None:
         spec, cloud = self._spec, self._cloud
         with merged(self._layers, self._folder) as tree:
-            root = HostRoot(tree)
+            root = ImageRoot(tree)
             if obstacle := boot_facts(root).obstacle:
                 raise MachineError(f"{spec.image_id} cannot be booted as a virtual machine: {obstacle}")
             layout = layout_of(root)

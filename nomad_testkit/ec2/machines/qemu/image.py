@@ -12,7 +12,7 @@ from pathlib import Path
 
 from nomad_testkit.ec2.machines.disk import grub_menu
 from nomad_testkit.ec2.machines.disk.layout import BOOT, ROOT, Layout, layout_of
-from nomad_testkit.ec2.machines.kernel.host_root import HostRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.modules import find_module
 from nomad_testkit.ec2.machines.syscalls import detach_mount
 from nomad_testkit.errors import MachineError
@@ -58,7 +58,7 @@ def merged(layers: tuple[Path, ...], parent: Path) -> Iterator[Path]:
             detach_mount(work / "root")
 
 
-def boot_facts(root: HostRoot) -> BootFacts:
+def boot_facts(root: ImageRoot) -> BootFacts:
     """Look at the files of an image. Raises ImageError."""
     if obstacle := _obstacle(root, layout_of(root)):
         return BootFacts(obstacle)
@@ -79,7 +79,7 @@ def expected_kernel(menu: grub_menu.Menu, installed: list[str]) -> tuple[str, st
     return menu.started, f"it is the first entry of /{grub_menu.MENU}"
 
 
-def _obstacle(root: HostRoot, layout: Layout) -> str:
+def _obstacle(root: ImageRoot, layout: Layout) -> str:
     kernel = grub_menu.booted_kernel(root)
     # An image with GRUB's menu has had a kernel: if a build has removed it, the boot has to show that.
     if not kernel and not root.is_file(grub_menu.MENU):
@@ -100,7 +100,7 @@ def _obstacle(root: HostRoot, layout: Layout) -> str:
     return ""
 
 
-def _mounts_nvme(root: HostRoot, kernel: str) -> bool:
+def _mounts_nvme(root: ImageRoot, kernel: str) -> bool:
     """Return whether a kernel has the driver built in, or as a module that an initramfs can load."""
     if "/nvme.ko" in root.text(f"lib/modules/{kernel}/modules.builtin"):
         return True
