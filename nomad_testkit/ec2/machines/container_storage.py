@@ -10,13 +10,12 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import stat
 import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot, is_plain_folder, remove_path
 from nomad_testkit.errors import ImageError
 from nomad_testkit.files.scripts import script
 from nomad_testkit.programs import run
@@ -79,7 +78,7 @@ def save(storage: Path | str, layer: Path) -> None:
     root, saved = ImageRoot(layer), layer / STORAGE
     for name in (_SCRIPT, *_FILES):
         root.remove(name)
-    if not _is_directory(saved):
+    if not is_plain_folder(layer, STORAGE):
         root.remove(STORAGE)
     _copy(storage, saved)
     # It replaces the storage of the layers below.
@@ -91,17 +90,15 @@ def restore(layers: Iterable[Path], folder: Path) -> None:
 
     It comes from a layer itself, because an overlay of the layers hides the whiteouts of the containers' images.
     """
-    if saved := next((layer / STORAGE for layer in layers if _is_directory(layer / STORAGE)), None):
-        if _is_directory(folder / STORAGE):
-            shutil.rmtree(folder / STORAGE)
-        (folder / STORAGE).unlink(missing_ok=True)
+    if saved := next((layer / STORAGE for layer in layers if is_plain_folder(layer, STORAGE)), None):
+        remove_path(folder / STORAGE)
         _copy(saved, folder / STORAGE)
 
 
 def adopt(root: Path) -> None:
     """Move the container images of a root that was made elsewhere into its storage, wherever they are."""
     storage = root / STORAGE
-    if not _is_directory(storage):
+    if not is_plain_folder(root, STORAGE):
         storage.unlink(missing_ok=True)
     for parent, directories, _ in os.walk(root):
         path = Path(parent)
@@ -126,10 +123,6 @@ def adopt(root: Path) -> None:
 
 def _copy(source: Path | str, target: Path) -> None:
     run("cp", "--archive", "--no-target-directory", source, target, error=ImageError)
-
-
-def _is_directory(path: Path) -> bool:
-    return path.is_dir() and not path.is_symlink()
 
 
 def _has_user_attributes(folder: Path) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import stat
 from collections.abc import Iterator
 from pathlib import Path
@@ -135,6 +136,20 @@ class ImageRoot:
             os.mkdir(path.name, _FOLDER_MODE, dir_fd=above)
             os.chown(path.name, self._owner, self._owner, dir_fd=above, follow_symlinks=False)
         return open_in_root(root, str(path), flags)
+
+
+def is_plain_folder(root: Path, name: str) -> bool:
+    """Return whether a path in an image is a directory that is reached by no link, which could lead out of it."""
+    path = root.resolve() / name.lstrip("/")
+    return path.is_dir() and path.resolve() == path
+
+
+def remove_path(path: Path) -> None:
+    """Remove a directory with its content, or a file or link if there is one. The caller checks the parents."""
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
 
 
 def _kind_in(folder: int, name: str) -> int | None:

@@ -18,7 +18,7 @@ from nomad_testkit.downloads.architecture import ON_EC2, elf_architecture, machi
 from nomad_testkit.ec2.machines import container_storage
 from nomad_testkit.ec2.machines.disk.importing import keep_disk, keep_expected
 from nomad_testkit.ec2.machines.disk_image import boot_of_disk, find_root, root_of_disk
-from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot, is_plain_folder, remove_path
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.programs import complete, missing, run
 
@@ -126,7 +126,7 @@ def _copy_disk(disk: Path, source: Path, folder: Path, work: Path) -> None:
         _copy(root, folder)
     point, has_boot = folder / "boot", False
     # Only into an empty folder, in which no link can lead out of the root.
-    if point.is_dir() and not point.is_symlink() and not any(point.iterdir()):
+    if is_plain_folder(folder, "boot") and not any(point.iterdir()):
         with boot_of_disk(disk, source, work) as boot:
             if boot:
                 _copy(boot, point)
@@ -256,7 +256,4 @@ def _remove_in(folder: Path, whiteout: PurePosixPath) -> None:
         return
     hidden = parent / whiteout.name.removeprefix(_WHITEOUT)
     for path in list(parent.iterdir()) if whiteout.name == _OPAQUE else [hidden]:
-        if path.is_dir() and not path.is_symlink():
-            shutil.rmtree(path)
-        else:
-            path.unlink(missing_ok=True)
+        remove_path(path)

@@ -12,7 +12,7 @@ from typing import Any
 
 from nomad_testkit.ec2.machines.disk import layout
 from nomad_testkit.ec2.machines.disk.layout import BOOT, EFI, ROOT, SECTOR, Layout, Partition
-from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot, is_plain_folder, remove_path
 from nomad_testkit.files.scripts import parse_properties
 from nomad_testkit.programs import complete, find
 
@@ -36,8 +36,7 @@ def keep_disk(disk: Path, folder: Path, *, root_offset: int, has_boot: bool) -> 
         (folder / "dev").mkdir()
     if not is_plain_folder(folder, "dev"):
         return
-    shutil.rmtree(folder / layout.FOLDER, ignore_errors=True)
-    (folder / layout.FOLDER).unlink(missing_ok=True)
+    remove_path(folder / layout.FOLDER)
     (folder / layout.FOLDER).mkdir()
 
     partitions = []
@@ -67,12 +66,6 @@ def keep_expected(folder: Path) -> None:
     root = ImageRoot(folder)
     if root.is_file("boot/grub/grub.cfg") and not layout.is_stored(root):
         layout.store(root, layout.expected_layout(root))
-
-
-def is_plain_folder(root: Path, name: str) -> bool:
-    """Return whether a path in an image is a directory that is reached by no link, which could lead out of it."""
-    path = root.resolve() / name.lstrip("/")
-    return path.is_dir() and path.resolve() == path
 
 
 def _partition(disk: Path, row: dict[str, Any]) -> Partition:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import tempfile
 from contextlib import suppress
 from dataclasses import replace
@@ -13,9 +12,8 @@ from typing import IO
 
 from nomad_testkit.ec2.machines import container_storage
 from nomad_testkit.ec2.machines.disk import layout as layouts
-from nomad_testkit.ec2.machines.disk.importing import is_plain_folder
 from nomad_testkit.ec2.machines.disk.layout import BOOT, EFI, ROOT, SECTOR, Layout, Partition
-from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.ec2.machines.image_root import ImageRoot, is_plain_folder, remove_path
 from nomad_testkit.ec2.machines.qemu.boot_code import write_boot_code
 from nomad_testkit.ec2.machines.qemu.file_systems import bytes_of, write_ext4, write_fat
 from nomad_testkit.errors import MachineError
@@ -108,10 +106,7 @@ def _empty(tree: Path, name: str) -> None:
     if not is_plain_folder(tree, name):
         return
     for path in (tree / name.lstrip("/")).iterdir():
-        if path.is_dir() and not path.is_symlink():
-            shutil.rmtree(path)
-        else:
-            path.unlink()
+        remove_path(path)
 
 
 def write_volume(content: Path, disk: IO[bytes]) -> str:
