@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Mapping
-from dataclasses import asdict
+from dataclasses import replace
 from typing import Any
 
 from moto.ec2.exceptions import EC2ClientError, InvalidParameterValue, OperationNotPermitted, OperationNotPermitted4
@@ -35,7 +35,6 @@ from nomad_testkit.ec2.api.run_instances import (
     metadata_options,
 )
 from nomad_testkit.ec2.api.user_data import formats_volumes, names_ens5
-from nomad_testkit.ec2.machines.nitro_link import NitroLink
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG, MachineSpec, Size
 from nomad_testkit.errors import TestkitError
 
@@ -248,7 +247,7 @@ class Instances(Ec2Part):
         spec = MachineSpec(
             instance_id=instance.id,
             image_id=bootable(instance.image_id),
-            link=NitroLink(**asdict(link)) if nitro and names_ens5(instance.user_data) else link,
+            link=replace(link, renamed="ens5") if nitro and names_ens5(instance.user_data) else link,
             hostname=instance.private_dns_name,
             root_volume_gib=int(root.size),
             volumes=self.data_volumes(instance),

@@ -239,11 +239,13 @@ class HostLink:
     subnet: str
     mac: str
     index: int = 0
+    renamed: str = ""
+    """Its name on the host instead of ethN. An alternative name would not do: Go programs, such as Nomad, see none."""
 
     @property
     def name(self) -> str:
         """The name of the interface on the host."""
-        return f"eth{self.index}"
+        return self.renamed or f"eth{self.index}"
 
     @property
     def device(self) -> str:
@@ -277,7 +279,7 @@ class HostLink:
     def _routes(self, prefix: int, gateway: str) -> tuple[str, ...]:
         address, up = f"addr add {self.private_ip}/{prefix} brd + dev {self.name}", f"link set {self.name} up"
         if self.index == 0:
-            return "link set lo up", address, up, f"route add default via {gateway} dev eth0"
+            return "link set lo up", address, up, f"route add default via {gateway} dev {self.name}"
         # As Amazon Linux and cloud-init do it: what has this address as its source uses this interface.
         table = 10000 + self.index
         return (
