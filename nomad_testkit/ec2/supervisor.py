@@ -181,7 +181,7 @@ class Supervisor:
             sites[name].append(folder)
 
         api.serve(API_ADDRESS, ca=ca, sites=sites, registry=registry)
-        MetadataService(api.instance).serve(METADATA_ADDRESS)
+        MetadataService(api.instance, METADATA_ADDRESS)
         resolver = Resolver(
             *(config.region, api.instance, EGRESS_RESOLVER if config.egress else None, config.sites),
             unresolved=lambda address, name: explain(address, f"{name} does not resolve: {NO_EGRESS}"),

@@ -94,50 +94,29 @@ class TokenMint:
         return hmac.new(self._key, facts.encode(), hashlib.sha256).hexdigest()
 
 
-class MetadataService:
-    """Serves each instance its own metadata; it identifies the instance by the source address.
+class MetadataService(ThreadingHTTPServer):
+    """Serves each instance its own metadata, in background threads; it identifies the instance by the source address.
 
-    `lookup` returns the running instance with a private address.
+    `lookup` returns the running instance with a private address. Port 0 means any free port. Raises Ec2Error.
     """
 
-    def __init__(self, lookup: Lookup, *, mint: TokenMint | None = None) -> None:
+    request_queue_size = 128
+
+    def __init__(self, lookup: Lookup, address: str, port: int = 80, *, mint: TokenMint | None = None) -> None:
         self.lookup = lookup
         self.mint = mint or TokenMint()
-        self._server: ThreadingHTTPServer | None = None
-
-    @property
-    def port(self) -> int:
-        """The port in use."""
-        assert self._server is not None, "it does not serve yet"
-        return int(self._server.server_address[1])
-
-    def serve(self, address: str, port: int = 80) -> None:
-        """Serve in background threads; port 0 means any free port. Raises Ec2Error."""
-        handler = type("_Handler", (_MetadataHandler,), {"service": self})
         try:
-            self._server = _Server((address, port), handler)
+            super().__init__((address, port), _MetadataHandler)
         except OSError as error:
             raise Ec2Error(f"the metadata service cannot listen on {address} port {port}: {error}") from error
-        threading.Thread(target=self._server.serve_forever, name="metadata", daemon=True).start()
-
-    def close(self) -> None:
-        """Stop serving."""
-        if self._server is not None:
-            self._server.shutdown()
-            self._server.server_close()
-            self._server = None
-
-
-class _Server(ThreadingHTTPServer):
-    daemon_threads = True
-    request_queue_size = 128
+        threading.Thread(target=self.serve_forever, name="metadata", daemon=True).start()
 
     def handle_error(self, request: object, client_address: object) -> None:
         log.debug("a request of %s ended early", client_address, exc_info=True)
 
 
 class _MetadataHandler(BaseHTTPRequestHandler):
-    service: MetadataService
+    server: MetadataService
     protocol_version = "HTTP/1.1"
     server_version = "EC2ws"
     sys_version = ""
@@ -164,7 +143,7 @@ class _MetadataHandler(BaseHTTPRequestHandler):
         # The response must not reach containers that are more hops away than the instance's hop limit. The limit stays
         # on this connection, because it has to apply to retransmissions too.
         self.connection.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, view.hop_limit)
-        self._answer(HTTPStatus.OK, self.service.mint.make(view.instance_id, int(ttl)).encode(), {_TTL: ttl})
+        self._answer(HTTPStatus.OK, self.server.mint.make(view.instance_id, int(ttl)).encode(), {_TTL: ttl})
 
     def do_GET(self) -> None:
         """Return metadata, dynamic data or user data."""
@@ -175,7 +154,7 @@ class _MetadataHandler(BaseHTTPRequestHandler):
         headers: dict[str, str] = {}
         token = self.headers.get(_TOKEN)
         if token is not None:
-            left = self.service.mint.remaining(token, view.instance_id)
+            left = self.server.mint.remaining(token, view.instance_id)
             if left is None:
                 self._refuse(HTTPStatus.UNAUTHORIZED)
                 return
@@ -203,7 +182,7 @@ class _MetadataHandler(BaseHTTPRequestHandler):
 
     def _caller(self) -> InstanceView | None:
         """Return the instance that sent this request; refuse all others."""
-        view = self.service.lookup(self.client_address[0])
+        view = self.server.lookup(self.client_address[0])
         if view is None:
             self._refuse(HTTPStatus.NOT_FOUND)
             return None

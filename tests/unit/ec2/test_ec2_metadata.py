@@ -59,10 +59,9 @@ def service() -> Iterator[MetadataService]:
     strict = replace(bare, token_required=True)
     disabled = replace(bare, metadata_enabled=False)
     CALLERS.update({FULL_AT: full, BARE_AT: bare, STRICT_AT: strict, DISABLED_AT: disabled})
-    service = MetadataService(CALLERS.get, mint=TokenMint(CLOCK))
-    service.serve("127.0.0.1", 0)
-    yield service
-    service.close()
+    with MetadataService(CALLERS.get, "127.0.0.1", 0, mint=TokenMint(CLOCK)) as service:
+        yield service
+        service.shutdown()
 
 
 Headers = dict[str, str]
@@ -71,7 +70,7 @@ Headers = dict[str, str]
 def ask(
     service: MetadataService, path: str, *, at: str = FULL_AT, method: str = "GET", headers: Headers | None = None
 ) -> tuple[int, bytes, Headers]:
-    connection = http.client.HTTPConnection("127.0.0.1", service.port, timeout=120, source_address=(at, 0))
+    connection = http.client.HTTPConnection("127.0.0.1", service.server_port, timeout=120, source_address=(at, 0))
     with closing(connection):
         connection.request(method, path, headers=headers or {})
         answer = connection.getresponse()
@@ -230,7 +229,9 @@ def test_a_token_goes_no_further_than_the_hop_limit(service: MetadataService, mo
 
     def answer(hops: int, seconds: float) -> bytes:
         """Return what a client receives that ignores packets which could not go this far."""
-        with socket.create_connection(("127.0.0.1", service.port), seconds, source_address=(FULL_AT, 0)) as client:
+        with socket.create_connection(
+            ("127.0.0.1", service.server_port), seconds, source_address=(FULL_AT, 0)
+        ) as client:
             client.setsockopt(socket.IPPROTO_IP, IP_MINTTL, hops)
             client.sendall(request)
             try:
@@ -244,5 +245,5 @@ def test_a_token_goes_no_further_than_the_hop_limit(service: MetadataService, mo
 
 
 def test_a_taken_port_is_named(service: MetadataService) -> None:
-    with pytest.raises(Ec2Error, match=f"127.0.0.1 port {service.port}"):
-        MetadataService(CALLERS.get).serve("127.0.0.1", service.port)
+    with pytest.raises(Ec2Error, match=f"127.0.0.1 port {service.server_port}"):
+        MetadataService(CALLERS.get, "127.0.0.1", service.server_port)
