@@ -115,6 +115,10 @@ class MetadataService(ThreadingHTTPServer):
         log.debug("a request of %s ended early", client_address, exc_info=True)
 
 
+class _Refused(Exception):
+    """Ends a request; the argument is the status of the response."""
+
+
 class _MetadataHandler(BaseHTTPRequestHandler):
     server: MetadataService
     protocol_version = "HTTP/1.1"
@@ -124,22 +128,25 @@ class _MetadataHandler(BaseHTTPRequestHandler):
     # The responses are small, and a booting host waits for each of them.
     disable_nagle_algorithm = True
 
+    def handle_one_request(self) -> None:
+        try:
+            super().handle_one_request()
+        except _Refused as refusal:
+            (status,) = refusal.args
+            page = _PAGE.format(code=status.value, phrase=status.phrase).encode()
+            self._answer(status, page, {"Content-Type": "text/html"})
+
     def do_PUT(self) -> None:
         """Return a session token."""
         self._drop_body()
         view = self._caller()
-        if view is None:
-            return
         if urlsplit(self.path).path.rstrip("/") != _TOKEN_PATH:
-            self._refuse(HTTPStatus.NOT_FOUND)
-            return
+            raise _Refused(HTTPStatus.NOT_FOUND)
         if "X-Forwarded-For" in self.headers:
-            self._refuse(HTTPStatus.FORBIDDEN)
-            return
+            raise _Refused(HTTPStatus.FORBIDDEN)
         ttl = self.headers.get(_TTL, "")
         if not ttl.isascii() or not ttl.isdigit() or not 1 <= int(ttl) <= _LONGEST_TTL:
-            self._refuse(HTTPStatus.BAD_REQUEST)
-            return
+            raise _Refused(HTTPStatus.BAD_REQUEST)
         # The response must not reach containers that are more hops away than the instance's hop limit. The limit stays
         # on this connection, because it has to apply to retransmissions too.
         self.connection.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, view.hop_limit)
@@ -149,51 +156,40 @@ class _MetadataHandler(BaseHTTPRequestHandler):
         """Return metadata, dynamic data or user data."""
         self._drop_body()
         view = self._caller()
-        if view is None:
-            return
         headers: dict[str, str] = {}
         token = self.headers.get(_TOKEN)
         if token is not None:
             left = self.server.mint.remaining(token, view.instance_id)
             if left is None:
-                self._refuse(HTTPStatus.UNAUTHORIZED)
-                return
+                raise _Refused(HTTPStatus.UNAUTHORIZED)
             headers[_TTL] = str(left)
         elif view.token_required:
-            self._refuse(HTTPStatus.UNAUTHORIZED)
-            return
+            raise _Refused(HTTPStatus.UNAUTHORIZED)
         version, *path = [unquote(part) for part in urlsplit(self.path).path.split("/") if part] or [""]
         if not version:
             self._answer(HTTPStatus.OK, "\n".join(VERSIONS).encode(), headers)
             return
         content = find(view.tree, path) if version in VERSIONS else None
         if content is None:
-            self._refuse(HTTPStatus.NOT_FOUND)
-        else:
-            self._answer(HTTPStatus.OK, content, headers)
+            raise _Refused(HTTPStatus.NOT_FOUND)
+        self._answer(HTTPStatus.OK, content, headers)
 
     do_HEAD = do_GET
 
     def _refuse_method(self) -> None:
         self._drop_body()
-        self._refuse(HTTPStatus.METHOD_NOT_ALLOWED)
+        raise _Refused(HTTPStatus.METHOD_NOT_ALLOWED)
 
     do_POST = do_DELETE = do_PATCH = _refuse_method
 
-    def _caller(self) -> InstanceView | None:
+    def _caller(self) -> InstanceView:
         """Return the instance that sent this request; refuse all others."""
         view = self.server.lookup(self.client_address[0])
         if view is None:
-            self._refuse(HTTPStatus.NOT_FOUND)
-            return None
+            raise _Refused(HTTPStatus.NOT_FOUND)
         if not view.metadata_enabled:
-            self._refuse(HTTPStatus.FORBIDDEN)
-            return None
+            raise _Refused(HTTPStatus.FORBIDDEN)
         return view
-
-    def _refuse(self, status: HTTPStatus) -> None:
-        page = _PAGE.format(code=status.value, phrase=status.phrase).encode()
-        self._answer(status, page, {"Content-Type": "text/html"})
 
     def _answer(self, status: HTTPStatus, body: bytes, headers: dict[str, str]) -> None:
         """Send the response in one piece: each piece wakes the host's program."""
