@@ -17,6 +17,7 @@ from typing import Any
 
 from nomad_testkit.ec2.control import DESCRIPTION, SOCKET
 from nomad_testkit.ec2.indices import STATE, claimed, index_of, lock_indices
+from nomad_testkit.ec2.machines.syscalls import closing_fd
 from nomad_testkit.ec2.warden import remove_dead
 from nomad_testkit.errors import Ec2Error
 
@@ -75,10 +76,8 @@ def ends(pid: int, within: float) -> bool:
         descriptor = os.pidfd_open(pid)
     except ProcessLookupError:
         return True
-    try:
+    with closing_fd(descriptor):
         return bool(select.select([descriptor], [], [], within)[0])
-    finally:
-        os.close(descriptor)
 
 
 def _is_warden(pid: int) -> bool:

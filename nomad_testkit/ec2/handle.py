@@ -26,6 +26,7 @@ from nomad_testkit.ec2.indices import claimed, lock_indices
 from nomad_testkit.ec2.machines.isolation import Isolation, missing_isolation
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.machines.qemu.image import BootFacts
+from nomad_testkit.ec2.machines.syscalls import closing_fd
 from nomad_testkit.ec2.registry.store import pull_variables
 from nomad_testkit.ec2.vpc.callers import callers, missing_filter
 from nomad_testkit.ec2.vpc.network import VPC, CloudAddresses
@@ -125,7 +126,8 @@ class EmbeddedEc2:
             pull_variables=pull_variables(os.environ),
             **options,
         )
-        with _life_sign() as life:
+        life, writing = os.pipe()  # closes with the block, or whenever and however this process ends
+        with closing_fd(life), closing_fd(writing):
             done = subprocess.run(  # noqa: TID251 - it inherits a descriptor
                 [*_delegated_scope(), sys.executable, "-m", "nomad_testkit.ec2.warden", str(life)],
                 input=config.to_json(),
@@ -377,17 +379,6 @@ class EmbeddedEc2:
 
     def __exit__(self, *_: object) -> None:
         self.shutdown()
-
-
-@contextlib.contextmanager
-def _life_sign() -> Iterator[int]:
-    """Yield the reading end of a pipe that closes with the block, or whenever and however this process ends."""
-    reading, writing = os.pipe()
-    try:
-        yield reading
-    finally:
-        os.close(writing)
-        os.close(reading)
 
 
 def aws_client(service: str, *, endpoint_url: str, region: str, credentials: AccessKey) -> Any:

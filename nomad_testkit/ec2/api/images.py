@@ -23,6 +23,7 @@ from nomad_testkit.ec2.api.parts import Ec2Part
 from nomad_testkit.ec2.api.resources import CloudAmi
 from nomad_testkit.ec2.machines import old_systemd
 from nomad_testkit.ec2.machines.layers import ROOT_DEVICE, LocalImage
+from nomad_testkit.ec2.machines.syscalls import closing_fd
 from nomad_testkit.errors import TestkitError
 
 log = logging.getLogger(__name__)
@@ -259,7 +260,5 @@ def _as_file(key: Any) -> Iterator[Path]:
         key._value_buffer.rollover()
         key._value_buffer.flush()
         opened = os.dup(key._value_buffer.fileno())
-    try:
+    with closing_fd(opened):
         yield Path(f"/proc/{os.getpid()}/fd/{opened}")
-    finally:
-        os.close(opened)

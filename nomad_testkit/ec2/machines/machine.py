@@ -158,7 +158,7 @@ class Machine:
 
         deadline = Deadline.after(self.guest.reachable_grace)
         try:
-            with Greeting(self.spec.link.private_ip) as sshd:
+            with contextlib.closing(Greeting(self.spec.link.private_ip)) as sshd:
                 wait_until("sshd to answer", probe, deadline=deadline, interval=0.1)
         except TestkitError as error:
             log.info("%s: %s", self.spec.instance_id, error)
@@ -192,12 +192,6 @@ class Greeting:
         self._patience = _PATIENCE
         self._until = Deadline.after(0)
 
-    def __enter__(self) -> Greeting:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self._close()
-
     def probe(self) -> Ok[None] | Pending:
         """Return Ok once sshd has greeted."""
         try:
@@ -210,15 +204,16 @@ class Greeting:
                 return Pending("it does not answer")
             if self._until.passed:
                 self._patience *= 2
-                self._close()
+                self.close()
             return Pending("it has not greeted yet")
         except OSError as error:
-            self._close()
+            self.close()
             return Pending(str(error))
-        self._close()
+        self.close()
         return Ok(None) if greeting == b"SSH-" else Pending(f"it greets with {greeting!r}")
 
-    def _close(self) -> None:
+    def close(self) -> None:
+        """Close the current connection, if there is one."""
         if self._connection is not None:
             with contextlib.suppress(OSError):
                 self._connection.close()

@@ -1,6 +1,6 @@
 import socket
 import threading
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 
@@ -12,7 +12,7 @@ from nomad_testkit.wait import Deadline, Ok, wait_until
 def test_a_busy_sshd_gets_no_second_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "_LOOK", 0.01)
     monkeypatch.setattr(machine, "_PATIENCE", 600.0)
-    with socket.create_server(("127.0.0.1", 0)) as sshd, Greeting(*sshd.getsockname()) as wanted:
+    with socket.create_server(("127.0.0.1", 0)) as sshd, closing(Greeting(*sshd.getsockname())) as wanted:
         seen = [wanted.probe() for _ in range(20)]
         assert not any(isinstance(answer, Ok) for answer in seen)
         connection, _ = sshd.accept()
@@ -27,7 +27,7 @@ def test_a_busy_sshd_gets_no_second_connection(monkeypatch: pytest.MonkeyPatch) 
 def test_a_connection_that_is_lost_or_silent_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "_LOOK", 0.01)
     monkeypatch.setattr(machine, "_PATIENCE", 0.01)
-    with socket.create_server(("127.0.0.1", 0)) as sshd, Greeting(*sshd.getsockname()) as wanted:
+    with socket.create_server(("127.0.0.1", 0)) as sshd, closing(Greeting(*sshd.getsockname())) as wanted:
 
         def serve() -> None:
             sshd.accept()[0].close()
