@@ -85,6 +85,14 @@ class CloudConfig:
         return cls(**raw)
 
 
+def description_of(cloud: Path) -> Mapping[str, Any]:
+    """Return the description in a cloud's folder; empty if it cannot be read, as while the cloud starts or ends."""
+    try:
+        return dict(json.loads((cloud / DESCRIPTION).read_text()))
+    except (OSError, ValueError, TypeError):
+        return {}
+
+
 class Connection:
     """One connection to a cloud's control socket."""
 

@@ -6,7 +6,6 @@ sockets: their hosts run on until the warden is killed.
 
 from __future__ import annotations
 
-import json
 import os
 import select
 import signal
@@ -15,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.ec2.control import DESCRIPTION, SOCKET
+from nomad_testkit.ec2.control import SOCKET, description_of
 from nomad_testkit.ec2.indices import STATE, claimed, index_of, lock_indices
 from nomad_testkit.ec2.machines.syscalls import closing_fd
 from nomad_testkit.ec2.warden import remove_dead
@@ -38,7 +37,7 @@ def living_warden(target: Mapping[str, Any], *, wait: bool = True) -> int | None
     if not isinstance(pid, int) or not _is_warden(pid):
         return None
     # The kernel may have given the number to the warden of another cloud.
-    if any(_warden_of(other) == pid for other in STATE.glob("cloud-*") if str(other) != folder):
+    if any(description_of(other).get("warden_pid") == pid for other in STATE.glob("cloud-*") if str(other) != folder):
         return None
     seconds = (_LAST_SECONDS if is_cut_off(target) else ENDING_SECONDS) if wait else 0.0
     return None if ends(pid, seconds) else pid
@@ -52,7 +51,7 @@ def is_cut_off(target: Mapping[str, Any]) -> bool:
     pid = target["warden_pid"]
     folder = PROC / str(pid) / "root" / str(target["state_dir"]).lstrip("/")
     try:
-        return not (folder / SOCKET).exists() or _warden_of(folder) != pid
+        return not (folder / SOCKET).exists() or description_of(folder).get("warden_pid") != pid
     except PermissionError:  # only root sees it
         return False
 
@@ -85,10 +84,3 @@ def _is_warden(pid: int) -> bool:
         return _WARDEN in (PROC / str(pid) / "cmdline").read_text(errors="replace").split("\0")
     except OSError:
         return False
-
-
-def _warden_of(folder: Path) -> int | None:
-    try:
-        return int(json.loads((folder / DESCRIPTION).read_text())["warden_pid"])
-    except (OSError, ValueError, KeyError, TypeError):
-        return None

@@ -5,14 +5,13 @@ The requests hold no lease: a cloud that is still starting would end when its fi
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.ec2.control import DESCRIPTION, Connection
+from nomad_testkit.ec2.control import Connection, description_of
 from nomad_testkit.ec2.indices import STATE, running
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import Ec2Error
@@ -45,19 +44,12 @@ def remove(store: str, image_id: str, layer: Path) -> bool:
 
 def is_fixed(cloud: Path) -> bool:
     """Whether the cloud of this folder is of a release whose clouds keep the images that they started with."""
-    description = _description(cloud)
+    description = description_of(cloud)
     return bool(description) and "image_store" not in description
 
 
 def _clouds(store: str) -> list[Path]:
-    return [cloud for cloud in sorted(STATE.glob("cloud-*")) if _description(cloud).get("image_store") == store]
-
-
-def _description(cloud: Path) -> Mapping[str, Any]:
-    try:
-        return dict(json.loads((cloud / DESCRIPTION).read_text()))
-    except (OSError, ValueError):  # it is starting or ending
-        return {}
+    return [cloud for cloud in sorted(STATE.glob("cloud-*")) if description_of(cloud).get("image_store") == store]
 
 
 def _ask(cloud: Path, operation: str, **arguments: object) -> Mapping[str, Any]:
