@@ -8,7 +8,7 @@ import socket
 import ssl
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
-from functools import cache, partial
+from functools import cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
@@ -84,7 +84,15 @@ class PublicDownloads:
             return self._api(environ, start_response)
         address = environ["REMOTE_ADDR"]
         host = self._instance(address)
-        refuse = partial(self._refuse, environ, start_response, host, download)
+
+        def refuse(status: HTTPStatus, reason: str) -> Iterable[bytes]:
+            what = f"the bucket {download.bucket}" if download.bucket else download.name
+            text = f"{what} is outside this cloud, and {reason}"
+            if host is not None:  # `curl -f` shows only the status
+                self._hardware.machines.explain(host.instance_id, text)
+            code = "AccessDenied" if status is HTTPStatus.FORBIDDEN else "BadGateway"
+            return ApiError("s3", status, code, f"{EXPLANATION}{text}").respond(environ, start_response)
+
         if not self._hardware.egress:
             return refuse(HTTPStatus.FORBIDDEN, f"egress is off: {NO_EGRESS}")
         # A gateway endpoint leads to S3 without such a route.
@@ -103,22 +111,6 @@ class PublicDownloads:
 
         with self._hardware.lock.reading():
             return name in s3_backends.bucket_accounts
-
-    def _refuse(
-        self,
-        environ: WSGIEnvironment,
-        start_response: StartResponse,
-        host: InstanceView | None,
-        download: Download,
-        status: HTTPStatus,
-        reason: str,
-    ) -> Iterable[bytes]:
-        what = f"the bucket {download.bucket}" if download.bucket else download.name
-        text = f"{what} is outside this cloud, and {reason}"
-        if host is not None:  # `curl -f` shows only the status
-            self._hardware.machines.explain(host.instance_id, text)
-        code = "AccessDenied" if status is HTTPStatus.FORBIDDEN else "BadGateway"
-        return ApiError("s3", status, code, f"{EXPLANATION}{text}").respond(environ, start_response)
 
 
 def _fetch(download: Download, start_response: StartResponse, *, secure: bool) -> Iterable[bytes]:

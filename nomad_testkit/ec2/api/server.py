@@ -81,22 +81,19 @@ class ApiApplication:
             signature = self._signature(environ)
             service = signature.service
             return self._answer(signature, environ, start_response)
-        except ApiError as refusal:
-            return refusal.respond(environ, start_response)
+        except ApiError as error:
+            refusal = error
         except NotImplementedError as error:
             # Not 500, because SDKs would retry the request.
             log.warning("%s: not implemented: %s", service, error)
             # The rest of moto's own messages asks to report this to its developers.
             message = str(error).partition(" in Moto")[0] or "not implemented"
-            return ApiError(service, HTTPStatus.NOT_IMPLEMENTED, "NotImplemented", message).respond(
-                environ, start_response
-            )
+            refusal = ApiError(service, HTTPStatus.NOT_IMPLEMENTED, "NotImplemented", message)
         except Exception as error:
             log_failure(f"{_name(environ)} got HTTP 500", error)
             message = f"{type(error).__name__}: {error}"
-            return ApiError(service, HTTPStatus.INTERNAL_SERVER_ERROR, "InternalError", message).respond(
-                environ, start_response
-            )
+            refusal = ApiError(service, HTTPStatus.INTERNAL_SERVER_ERROR, "InternalError", message)
+        return refusal.respond(environ, start_response)
 
     def _answer(
         self, signature: RequestSignature, environ: WSGIEnvironment, start_response: StartResponse
