@@ -10,7 +10,7 @@ from nomad_testkit.ec2.api.parts import Ec2Requests
 
 
 class ImageResponses(Ec2Requests):
-    """RegisterImage, ImportImage, ImportSnapshot, and the attribute imdsSupport."""
+    """RegisterImage, ImportImage, ImportSnapshot, and the attributes imdsSupport and description."""
 
     def register_image(self) -> ActionResult:
         self.error_on_dryrun()
@@ -37,11 +37,15 @@ class ImageResponses(Ec2Requests):
         return ActionResult({"ImageId": image.id})
 
     def modify_image_attribute(self) -> ActionResult:
-        named = self._get_param("Value") if self._get_param("Attribute") == "imdsSupport" else None
-        support = self._choice("ImdsSupport", self._get_param("ImdsSupport.Value", named), "v2.0")
+        # moto changes only launch permissions.
+        named = {self._get_param("Attribute"): self._get_param("Value")}
+        support = self._choice("ImdsSupport", self._get_param("ImdsSupport.Value", named.get("imdsSupport")), "v2.0")
+        description = self._get_param("Description.Value", named.get("description"))
         answer = super().modify_image_attribute()
         if support:
             self.ec2_backend.amis[self._get_param("ImageId")].imds_support = support
+        if description is not None:
+            self.ec2_backend.amis[self._get_param("ImageId")].description = description
         return answer
 
     def describe_image_attribute(self) -> ActionResult:

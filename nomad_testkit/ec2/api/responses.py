@@ -202,14 +202,6 @@ class CorrectedResponses(Ec2Requests):
         )
         return ActionResult({"ImageId": image.id})
 
-    def modify_image_attribute(self) -> ActionResult:
-        answer = super().modify_image_attribute()
-        named = self._get_param("Value") if self._get_param("Attribute") == "description" else None
-        description = self._get_param("Description.Value", named)
-        if description is not None:  # moto changes only launch permissions
-            self.ec2_backend.amis[self._get_param("ImageId")].description = description
-        return answer
-
     def associate_iam_instance_profile(self) -> ActionResult:
         if self.ec2_backend.profile_of(self._get_param("IamInstanceProfile", {})) is None:
             raise MissingParameterError("IamInstanceProfile")  # which the service model does not require
