@@ -149,15 +149,14 @@ class CloudCommand(Command):
         return ec2_backends[self.account_id][self.backend_region]
 
     def _get_instance_ids_from_targets(self) -> list[str]:
-        running = {"instance-state-name": ["running"]}
-        ids = {instance.id for each in self._ec2.all_reservations(filters=running) for instance in each.instances}
+        ids = {instance.id for instance in self._ec2.all_running_instances()}
         if strange := [name for name in self.instance_ids if name not in ids]:
             raise SSMException("InvalidInstanceId", f"Instances {', '.join(strange)} are not in a valid state")
         chosen: set[str] = set()
         for target in self.targets:
             key, values = target["Key"], target["Values"]
             name = "instance-id" if key == "InstanceIds" else key
-            matching = self._ec2.all_reservations(filters={**running, name: values})
+            matching = self._ec2.all_reservations(filters={"instance-state-name": ["running"], name: values})
             chosen |= {instance.id for each in matching for instance in each.instances}
         return sorted(chosen)
 
@@ -199,8 +198,7 @@ def _describe_instance_information(response: Any) -> ActionResult:
             "IPAddress": instance.private_ip,
             "ComputerName": instance.private_dns_name,
         }
-        for reservation in ec2.all_reservations(filters={"instance-state-name": ["running"]})
-        for instance in reservation.instances
+        for instance in ec2.all_running_instances()
     ]
     return ActionResult({"InstanceInformationList": instances})
 
