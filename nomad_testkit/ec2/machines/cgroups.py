@@ -319,17 +319,12 @@ def _remove_tree(folder: Path) -> bool:
     """Remove a cgroup and all below it, some of which a host may remove itself; False if one still has a process."""
     gone = True
     for path, _, _ in os.walk(folder, topdown=False):
-        gone = _rmdir(Path(path)) and gone
+        try:
+            Path(path).rmdir()
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            if error.errno not in (errno.EBUSY, errno.ENOTEMPTY):
+                raise
+            gone = False
     return gone
-
-
-def _rmdir(folder: Path) -> bool:
-    try:
-        folder.rmdir()
-    except FileNotFoundError:
-        return True
-    except OSError as error:
-        if error.errno in (errno.EBUSY, errno.ENOTEMPTY):
-            return False
-        raise
-    return True
