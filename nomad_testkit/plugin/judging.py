@@ -15,10 +15,11 @@ from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.baseline_hooks import acceptances_of, baseline_of, suite_losses
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import shared_failure
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.planning import subject_of
 from nomad_testkit.plugin.session import RESULTS, is_night, note_results
 from nomad_testkit.redaction import redact
-from nomad_testkit.results.acceptances import Accepted, accepting, unspent, utc_today
+from nomad_testkit.results.acceptances import Accepted, accepting, receipts_in, unspent, utc_today
 from nomad_testkit.results.of_errors import failures_of
 from nomad_testkit.results.of_events import of_check, of_job
 from nomad_testkit.results.result import DEFECT, ERROR, FACT, FAILED, FINDING, Result
@@ -89,8 +90,10 @@ def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
 
 
 def _in_force(config: pytest.Config) -> list[Accepted]:
-    start = baseline_of(config)
-    return unspent(acceptances_of(config), start.results if start else ())
+    spent = request_of(config).spent
+    if spent is None and (start := baseline_of(config)):
+        spent = receipts_in(start.results)
+    return unspent(acceptances_of(config), spent or ())
 
 
 def _completed(item: pytest.Item, result: Result) -> Result:

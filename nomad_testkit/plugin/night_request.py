@@ -49,6 +49,8 @@ class SessionRequest:
     """The values of each failure that a review's base has too, by its id."""
     may_leave: bool = False
     """Whether suites that the change cannot affect may be left to the night."""
+    spent: Sequence[str] | None = None
+    """The receipts of the accepted destructions that the start has had; None for those in the baseline's file."""
     trial: TrialRequest | None = None
 
     def option(self, file: Path) -> str:

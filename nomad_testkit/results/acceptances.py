@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
+from itertools import chain
 from pathlib import Path
 
 from nomad_testkit.results.coverage import Item, reworded
@@ -34,10 +35,12 @@ class Accepted:
     """The file that it was read from."""
     once: str = ""
     """Tells an accepted destruction from an earlier one of the same address."""
+    recurring: bool = False
+    """Whether an accepted destruction holds for every starting point."""
 
     @property
     def is_of_destruction(self) -> bool:
-        """Whether it holds for only one starting point. An entry of release 0.7 has no `once`."""
+        """Whether it holds for only one starting point, unless recurring. An entry of release 0.7 has no `once`."""
         return self.subject.startswith(OF_THE_PLAN) and any(map(_DESTRUCTION.search, self.values or ()))
 
     @property
@@ -67,10 +70,15 @@ def inherited(failures: Mapping[str, Sequence[str]]) -> list[Accepted]:
     return [Accepted(id, tuple(values), "the base has it too", is_inherited=True) for id, values in failures.items()]
 
 
-def unspent(acceptances: Iterable[Accepted], earlier: Iterable[Result]) -> list[Accepted]:
-    """Leave out the accepted destructions that the starting point had already; `earlier` is what it remembered."""
-    receipts = {one.subject for one in earlier if one.kind == ONCE}
-    return [one for one in acceptances if not (one.is_of_destruction and one.receipt.subject in receipts)]
+def receipts_in(remembered: Iterable[Result]) -> list[str]:
+    """List the receipts of the accepted destructions that a version has had."""
+    return [one.subject for one in remembered if one.kind == ONCE]
+
+
+def unspent(acceptances: Iterable[Accepted], receipts: Iterable[str]) -> list[Accepted]:
+    """Leave out the accepted destructions that the starting point had already, by their receipts."""
+    spent = set(receipts)
+    return [one for one in acceptances if one.recurring or not (one.is_of_destruction and one.receipt.subject in spent)]
 
 
 class Matcher:
@@ -109,9 +117,19 @@ class Matcher:
     def _covering(self, result: Result, item: Item) -> list[Accepted]:
         id, items = result.id, [item]
         if (id, item.value) not in self._by_value:
-            items = item.covered_by(self._by_shape.get((id, item.shape), []))
+            items = self._items_covering(id, item)
         found = [one for other in items for one in self._by_value[id, other.value]]
         return found + [one for one in self._blanket if one.covers(result, item.value, self._today)]
+
+    def _items_covering(self, id: str, item: Item, used: Sequence[Item] = ()) -> list[Item]:
+        """An accepted narrowing counts only if what it has kept is still there, or its loss is accepted too."""
+        alike = self._by_shape.get((id, item.shape), [])
+        for one in alike:
+            if one.kept and one not in used and item.covered_by([one]):
+                further = [self._items_covering(id, loss, [*used, one]) for loss in item.lost_beyond(one)]
+                if all(further):
+                    return [one, *chain.from_iterable(further)]
+        return item.covered_by([one for one in alike if not one.kept])
 
 
 def accepting(result: Result, acceptances: Sequence[Accepted], today: date) -> list[Accepted]:

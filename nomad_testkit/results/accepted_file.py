@@ -32,6 +32,7 @@ _KEYS = {
     "reason": (str, "a string"),
     "until": (date, "a date without quotes, such as 2030-12-31"),
     "once": (str, "a string"),
+    "recurring": (bool, "true or false, without quotes"),
 }
 
 
@@ -150,6 +151,8 @@ def as_toml(one: Accepted) -> str:
         lines.append(f"until = {one.until.isoformat()}")
     if one.once:
         lines.append(f"once = {_quoted(one.once)}")
+    if one.recurring:
+        lines.append("recurring = true")
     return "\n".join([*lines, ""])
 
 

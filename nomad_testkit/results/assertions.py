@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import traceback
+from contextlib import suppress
 
 from nomad_testkit.errors import full_message
 
@@ -12,6 +13,7 @@ _COMPARED = re.compile(r"^ *assert ((False|None|not True)\n \+ +where )?.*", re.
 _DIFFERING = re.compile(
     r"^  (Left contains|Right contains|Extra items|Differing items).*(\n  [^\sFU.].*)*", re.MULTILINE
 )
+_NOT_EMPTY = re.compile(r"(?<=assert not )[\[({].*\.\.\..*\Z")
 _SHORTENED_ID = re.compile(r"[0-9a-f-]{4,}\.\.\.[0-9a-f-]{4,}")
 _ELAPSED = re.compile(r"\((\d+\.\d+) - (\d+\.\d+)\)")
 _SET = re.compile(r"(?<=\{)'[^',]*'(, '[^',]*')+(?=\})")
@@ -26,11 +28,22 @@ def asserted(error: AssertionError) -> str:
     message = full_message(error)
     if not (compared := _COMPARED.search(message)):
         return message
-    text = message[: compared.end()]
+    text = _NOT_EMPTY.sub(lambda shortened: _in_full(error) or shortened[0], message[: compared.end()])
     if "..." in compared[0] and (differing := _DIFFERING.search(message)):  # pytest has shortened a collection
         text = " ".join([text, *sorted(differing[0].splitlines())])
     text = _ELAPSED.sub(lambda times: f"{float(times[1]) - float(times[2]):.3f}", _SHORTENED_ID.sub("#", text))
     return _SET.sub(lambda members: ", ".join(sorted(members[0].split(", "))), text)
+
+
+def _in_full(error: AssertionError) -> str:
+    """Return the collection of an `assert not`. It is a variable, or else the last value that pytest has kept."""
+    with suppress(Exception):  # there may be none, and an element's repr may raise anything
+        frame, _ = list(traceback.walk_tb(error.__traceback__))[-1]
+        scope = {**frame.f_globals, **frame.f_locals}
+        names = re.findall(r"assert not (\w+)", traceback.extract_tb(error.__traceback__)[-1].line or "")
+        names += sorted((name for name in scope if name.startswith("@py_assert")), key=lambda name: (len(name), name))
+        return repr([one for one in map(scope.get, names) if isinstance(one, list | tuple | set | dict)][-1])
+    return ""
 
 
 def statement(error: BaseException) -> str:

@@ -6,6 +6,7 @@ import math
 import re
 from collections import Counter
 from collections.abc import Sequence
+from fnmatch import fnmatchcase
 
 REWORDED = {
     r" lacks ": " is missing ",
@@ -16,6 +17,7 @@ REWORDED = {
 
 _PLACE = re.compile(r"on (?:(\d+|some) of )?(\S+): ")
 _PORTS = re.compile(r"((?:is gone, was|is new:) (?:tcp|udp|icmp|other)) (\d{1,5})(?:-(\d{1,5}))?\b")
+_KEPT = re.compile(r"; still (?=allowed on )")
 _MEASURE = re.compile(r"<(\d+(?:\.\d+)?) ([-+±])(\d+)%>")
 _GROUP = re.compile(r"(?:(\d{1,9}) )?([\w-]*#)")
 _HOSTS = re.compile(rf"<{_GROUP.pattern}(, {_GROUP.pattern})*>")
@@ -41,6 +43,7 @@ class Item:
         if ports := _PORTS.match(text):
             text = f"{ports[1]} <ports>{text[ports.end() :]}"
             self.ports = range(int(ports[2]), int(ports[3] or ports[2]) + 1)
+        text, *self.kept = _KEPT.split(text)  # what is left of a narrowed permission
         self.measures = _MEASURE.findall(text)
         self.named_hosts = [_counts(hosts[0]) for hosts in _HOSTS.finditer(text)]
         self.shape = _HOSTS.sub("<#>", _MEASURE.sub("<0 +0%>", text))
@@ -53,6 +56,12 @@ class Item:
                 covering.append(one)
                 next_port = one.ports.stop
         return [] if next_port in self.ports else covering
+
+    def lost_beyond(self, accepted: Item) -> list[Item]:
+        """Return the loss of each permission that an accepted narrowing has kept, and this one has not."""
+        lost = [one for one in accepted.kept if not any(one == own or fnmatchcase(one, own) for own in self.kept)]
+        start = self.value.partition("allowed on ")[0]
+        return [Item("; still ".join([start + one, *self.kept])) for one in lost]
 
     def _is_no_worse_than(self, accepted: Item) -> bool:
         if self.group_names.isdisjoint(accepted.group_names) or self.hosts_in_group > accepted.hosts_in_group:

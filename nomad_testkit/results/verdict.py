@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date
 
-from nomad_testkit.results.acceptances import Accepted, Matcher, unspent
+from nomad_testkit.results.acceptances import Accepted, Matcher, receipts_in, unspent
 from nomad_testkit.results.reasons import by_cause
 from nomad_testkit.results.result import (
     CHECK,
@@ -88,7 +88,7 @@ def judge(
     objections = _without_consequences(objections)
 
     # Before they are merged: a job may fail in one test, and not be judged in another.
-    matcher = Matcher(unspent(acceptances, earlier), today)
+    matcher = Matcher(unspent(acceptances, receipts_in(earlier)), today)
     judged = [(_as_failure(one), matcher.accepting(one)) for one in objections]
     with_spent = Matcher(acceptances, today)
     failures = [_with_hint(one, with_spent) for one, covering in judged if not covering]
@@ -172,6 +172,7 @@ def _with_hint(failure: Result, with_spent: Matcher) -> Result:
     """Explain why an entry that seems to fit a failure does not cover it."""
     if with_spent.accepting(failure):
         hint = "Its acceptance was for an earlier starting point; accept it again if it is intended."
+        hint += " If every night does this by design, add `recurring = true` to its entry."
     elif with_spent.accepting(replace(failure, needs_items=False)):
         hint = "Its acceptance from release 0.7 also covered worse failures; delete that entry, and accept it again."
     else:

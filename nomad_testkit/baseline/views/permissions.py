@@ -177,10 +177,11 @@ def _by_requests(old: Facts, new: Facts) -> tuple[dict[str, Delta], list[AccessR
 
 
 def _items(lost: list[AccessRequest], wide: list[AccessRequest], allowed: list[AccessRequest]) -> Iterator[str]:
-    """Yield an item for each resource, or for each of its conditions if only those differ."""
+    """Yield an item for each resource, or for each of its conditions if only those differ, with what is left of it."""
     for one in _most_general(lost):
         rest = [other for other in allowed if Names(one.resource).covers(Names(other.resource))]
-        yield f"is {'narrower' if rest and not one.context else 'gone'}, was {_in_words([one])}"
+        rest = _most_general([other for other in rest if one.context.items() <= other.context.items()])
+        yield f"is gone, was {_in_words([one])}" + "".join(f"; still {_in_words([other])}" for other in rest)
     yield from (f"is new: {_in_words([one])}" for one in _most_general(wide))
 
 

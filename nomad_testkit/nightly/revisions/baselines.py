@@ -43,10 +43,11 @@ def _from_repository(file: Path, stored: Record | None) -> Baseline:
     """Prefer the committed baseline; if release 0.6 wrote it, add the stored results that it is missing."""
     record = read_record(file)
     suites = suites_in(record)
-    if suites and stored:
-        # The plan starts from the stored night however old the file is, so its accepted destructions are spent.
+    if suites and stored and stored.results:
+        # The plan starts from the stored night however old or new the file is, so only that night spends a destruction.
+        own = [one for one in suites.results if one.kind != ONCE]
         added = [one for one in stored.results if one.kind == ONCE or not (record.results or one.kind == JOB)]
-        suites = replace(suites, results=[*suites.results, *added])
+        suites = replace(suites, results=[*own, *added])
     if not (suites or stored):
         return Baseline(file, notes=[f"tests and jobs are not compared: {file} is not from a whole green night"])
     return Baseline(file, suites or stored)

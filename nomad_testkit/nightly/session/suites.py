@@ -16,6 +16,7 @@ from nomad_testkit.nightly.request import Places, Request, ami_options, infrastr
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.launcher import Tested, Watch, run_session
 from nomad_testkit.plugin.night_request import SessionRequest
+from nomad_testkit.results.acceptances import receipts_in
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED
 from nomad_testkit.settings import Settings
@@ -67,7 +68,10 @@ def run_suites(example: ExampleRun, screen: Screen) -> Tested:
 def session_request(example: ExampleRun) -> SessionRequest:
     """Return what the suites and the trials of an example are asked alike."""
     plans_first = example.start.origin == "base"  # the author of a change waits for its plan
-    return SessionRequest(inherited=example.inherited, may_leave=example.may_leave, plans_first=plans_first)
+    spent = receipts_in(example.start.baseline.results)
+    return SessionRequest(
+        inherited=example.inherited, may_leave=example.may_leave, plans_first=plans_first, spent=spent
+    )
 
 
 def watch_of(project: Project, screen: Screen) -> Watch:

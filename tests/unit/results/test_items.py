@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import date
+from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock, Mock
 
@@ -11,15 +12,19 @@ import pytest
 
 from nomad_testkit.audit.result import Entry
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import ROLE, Group, Record, Value
+from nomad_testkit.baseline.record import ROLE, SUITES, Group, Record, Value, write_record
 from nomad_testkit.baseline.sources.findings import finding_result
 from nomad_testkit.baseline.views.network import compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles
 from nomad_testkit.errors import Cause, CheckFailed
 from nomad_testkit.events import JobEvent
+from nomad_testkit.nightly.revisions.baselines import _from_repository
+from nomad_testkit.nightly.session.suites import session_request
 from nomad_testkit.plugin import judging
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.provision.terraform.changes.plan_verdict import judge_plan
 from nomad_testkit.results.acceptances import Accepted, inherited
+from nomad_testkit.results.accepted_file import as_toml, parse_accepted
 from nomad_testkit.results.of_errors import failures_of, from_cause, with_results
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.results.result import FAILED, TEST, Result
@@ -113,6 +118,21 @@ def test_another_assertion_with_the_same_values_is_not_covered() -> None:
     assert not covers(failures(0, 1), failures(1, 1))
 
 
+@pytest.mark.parametrize("is_named", [True, False])
+def test_hosts_that_pytest_leaves_out_count(is_named: bool) -> None:
+    def require_none(hosts: list[str]) -> None:
+        if is_named:
+            assert not hosts, "no auditd"
+        assert not {host for host in hosts if host}
+
+    def failures(first: int, count: int) -> list[Result]:
+        with pytest.raises(AssertionError) as caught:
+            require_none([f"web-{first + number}" for number in range(count)])
+        return failures_of(caught.value, "test_a")
+
+    assert [covers(failures(0, 7), failures(1, count)) for count in (2, 7, 8)] == [True, True, False]
+
+
 def test_a_subject_keeps_no_part_of_a_uuid() -> None:
     assert set(map(value_of, UUIDS)) == {"#"}
 
@@ -156,6 +176,9 @@ def role(old: str, new: str) -> list[Result]:
         (role, "abc", "ab", "a", ""),
         (role, "ab", "abc", "ac", "*"),
         (role, "*", "ab", "a", ""),
+        (role, "*", "abc", "ab", "a"),
+        (role, "*", ["a/*"], ["a/b/*"], ["a/b/c"]),
+        (role, "*", "ab", ["a*"], "c"),
     ],
 )
 def test_two_accepted_changes_add_up(
@@ -180,11 +203,28 @@ def test_a_destruction_is_accepted_by_its_whole_address() -> None:
     assert not covers(destroyed(2), destroyed(1, 2))
 
 
-def test_a_destruction_is_accepted_until_the_start_has_the_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_recurring_entry_is_never_spent_and_covers_only_its_address() -> None:
+    (entry,) = accept(destroyed(2))
+    assert "recurring = true" in judge([], destroyed(2), [entry.receipt], [entry], TODAY).failures[0].remedy
+    edited = parse_accepted(f"{as_toml(entry)}recurring = true".encode(), Path())
+    assert [judge([], destroyed(index), [entry.receipt], edited, TODAY).passed for index in (2, 1)] == [True, False]
+
+
+def test_only_without_stored_results_does_a_committed_baseline_spend_an_entry(tmp_path: Path) -> None:
+    old, new = (one.receipt for one in accept([*destroyed(1), *destroyed(2)]))
+    write_record(Record({SUITES: Group({})}, results=[new]), tmp_path / "a.json")
+    for stored, spent in (([old], [old]), ([], [new])):
+        assert list(_from_repository(tmp_path / "a.json", Record({}, results=stored)).results) == spent
+
+
+@pytest.mark.parametrize("is_night", [True, False])
+def test_a_destruction_is_accepted_until_the_start_has_it(monkeypatch: pytest.MonkeyPatch, is_night: bool) -> None:
     (entry,) = accept(destroyed(2))
     stored = Record({"a": Group({})}, results=judge([], [], [], [entry], TODAY).remembered).describe()
     start = Record.from_description(stored)
-    monkeypatch.setattr(judging, "baseline_of", lambda config: start)
+    request = session_request(Mock(start=Mock(baseline=start))) if is_night else SessionRequest()
+    monkeypatch.setattr(judging, "request_of", lambda config: request)
+    monkeypatch.setattr(judging, "baseline_of", lambda config: None if is_night else start)
     for one, is_covered in ((replace(entry, once="new"), True), (replace(entry, reason="edited"), False)):
         monkeypatch.setattr(judging, "acceptances_of", Mock(return_value=[one]))
         verdict = judge([], destroyed(2), start.results, [one], TODAY)
