@@ -391,10 +391,11 @@ class Workspace:
             if not before and not locked:
                 return []
             arguments = ["destroy", "-auto-approve", *self.options()]
-            if any(FORGOTTEN in address for address in before):
-                # Only the state knows what has to go before these, and a refresh would drop that.
-                runner.work([*arguments, "-refresh=false"], deadline=deadline, progress=progress)
-            status, said = runner.work(arguments, deadline=deadline, progress=progress)
+            # Only the state knows what has to go before a forgotten resource, and a refresh would drop that.
+            no_refresh = ["-refresh=false"] if any(FORGOTTEN in address for address in before) else []
+            status, said = runner.work([*arguments, *no_refresh], deadline=deadline, progress=progress)
+            if status and no_refresh:
+                status, said = runner.work(arguments, deadline=deadline, progress=progress)
             if status and said.failures and not said.has_plan:
                 # It first reads every data source, also those that made the apply fail.
                 arguments.append("-refresh=false")
