@@ -6,17 +6,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
-
 from nomad_testkit.faults import agent_config, balancers, changes, scaling  # noqa: F401 (they register their undos)
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.faults.injector import Faults
-
-if TYPE_CHECKING:
-    from nomad_testkit.faults.leader_watch import watching_leaders
-    from nomad_testkit.faults.linearizability import FaultStep, check_kv
-    from nomad_testkit.faults.linearizability.checker import get_checker
-    from nomad_testkit.faults.workload import Workload, writing
+from nomad_testkit.faults.leader_watch import watching_leaders
+from nomad_testkit.faults.linearizability import FaultStep, check_kv
+from nomad_testkit.faults.linearizability.checker import get_checker
+from nomad_testkit.faults.workload import Workload, writing
 
 __all__ = [
     "Fault",
@@ -31,20 +27,3 @@ __all__ = [
     "watching_leaders",
     "writing",
 ]
-
-_HOMES = {
-    "FaultStep": "nomad_testkit.faults.linearizability",
-    "Workload": "nomad_testkit.faults.workload",
-    "check_kv": "nomad_testkit.faults.linearizability",
-    "get_checker": "nomad_testkit.faults.linearizability.checker",
-    "watching_leaders": "nomad_testkit.faults.leader_watch",
-    "writing": "nomad_testkit.faults.workload",
-}
-
-
-def __getattr__(name: str) -> Any:
-    if name not in _HOMES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from importlib import import_module
-
-    return getattr(import_module(_HOMES[name]), name)
