@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from nomad_testkit.errors import ExampleError, near_miss
-from nomad_testkit.settings.durations import FORMS, has_units, parse_duration
+from nomad_testkit.settings.durations import FORMS, parse_duration
 from nomad_testkit.words import cut_end
 
 T = TypeVar("T")
@@ -104,15 +104,14 @@ def _read(file: Path, key: str, hint: Any, value: Any) -> Any:
 
 
 def _as_duration(file: Path, key: str, hint: Any, value: Any) -> Any:
-    """Convert a duration to the form of its field: whole seconds, or a string in Go's format."""
+    """Convert a duration to the form of its field: whole seconds, or a string."""
     seconds = parse_duration(str(value))
     if hint is int and isinstance(value, str):
         if seconds is None or not seconds.is_integer():
             raise example_error(file, key, toml_type(value), f"a duration in whole seconds, such as {FORMS}")
         return int(seconds)
     if hint is str and seconds is not None:
-        is_go_format = value == "0" or (has_units(str(value)) and "d" not in value)
-        return value if is_go_format else f"{seconds:.3f}s"
+        return str(value)
     return value  # the field's own checks report a wrong one
 
 

@@ -12,6 +12,7 @@ from nomad_testkit.modules.ports import Port
 from nomad_testkit.modules.security_group_rules import count_faults, port_faults
 from nomad_testkit.modules.user_data import user_data_fault
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_ID_LENGTH, RUN_TAG
+from nomad_testkit.settings.durations import parse_duration
 from nomad_testkit.words import cut_end
 
 ANYWHERE = ("0.0.0.0/0",)
@@ -134,7 +135,7 @@ class ClusterModule:
     @property
     def capacity_seconds(self) -> float | None:
         """The time limit until all hosts of the group are up; None for the deployment's own limit."""
-        return _duration(self.wait_for_capacity_timeout) or None
+        return parse_duration(self.wait_for_capacity_timeout) or None
 
     @property
     def chosen_termination_policies(self) -> tuple[str, ...]:
@@ -175,7 +176,7 @@ class ClusterModule:
                 yield "enabled_metrics", repr(metric), "a metric of a group, such as GroupInServiceInstances"
         if self.health_check_grace_period < 0:
             yield "health_check_grace_period", str(self.health_check_grace_period), "0 or more seconds"
-        if _duration(self.wait_for_capacity_timeout) is None:
+        if parse_duration(self.wait_for_capacity_timeout) is None:
             yield "wait_for_capacity_timeout", repr(self.wait_for_capacity_timeout), 'a time such as "10m", or "0"'
         if self.spot_price < 0:
             yield "spot_price", str(self.spot_price), "the most that an hour may cost, or 0 for on-demand instances"
@@ -207,20 +208,6 @@ class ClusterModule:
         boundary = self.iam_permissions_boundary
         if boundary and not re.fullmatch(r"arn:[a-z0-9-]+:iam::([0-9]*|aws):policy/.+", boundary):
             yield "iam_permissions_boundary", repr(boundary), "the ARN of a policy, such as arn:aws:iam::1:policy/edge"
-
-
-def _duration(text: str) -> float | None:
-    """Return the seconds of a duration in Go's format, or None if it is invalid.
-
-    >>> _duration("1h30m"), _duration("0"), _duration("soon")
-    (5400.0, 0.0, None)
-    """
-    if text == "0":
-        return 0.0
-    if not re.fullmatch(r"([0-9]+(\.[0-9]+)?(ms|s|m|h))+", text):
-        return None
-    units = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
-    return sum(float(number) * units[unit] for number, unit in re.findall(r"([0-9.]+)(ms|s|m|h)", text))
 
 
 def _name_faults(key: str, name: str) -> Iterator[Fault]:
