@@ -7,8 +7,6 @@ import json
 import os
 import re
 import shutil
-import sys
-import tempfile
 import time
 import zipfile
 from collections.abc import Callable
@@ -19,10 +17,9 @@ from nomad_testkit.downloads.agents.binary import Product, sha256_of
 from nomad_testkit.downloads.agents.versions import licence, newest
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.retries import ATTEMPTS
+from nomad_testkit.downloads.sites import BUSY, mib, verify_signature
 from nomad_testkit.errors import AgentSourceError, WaitTimeout, root_cause
 from nomad_testkit.events import Progress
-from nomad_testkit.modules.bundle import host_scripts
-from nomad_testkit.programs import complete
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -49,7 +46,6 @@ _KEY_ID = "72D7468F"
 
 The plain .sig of old releases is by a revoked key; new releases may have only that one, by the current key.
 """
-_CHECK = next(path for path in host_scripts() if path.name == "host_signature.py")
 
 # Short, since a machine without access to the site builds the agent instead.
 _CONNECT_SECONDS = 3.05
@@ -58,7 +54,6 @@ _SUMS_SECONDS = 20.0
 _ZIP_SECONDS = 900.0
 _RETRY_SECONDS = 1.0
 _PROGRESS_BYTES = 8 * 1024 * 1024
-_BUSY = frozenset({408, 425, 429, 500, 502, 503, 504})
 
 
 class ReleaseUnavailable(AgentSourceError):
@@ -120,13 +115,7 @@ def _require_signature(name: Product, url: str, sums: bytes) -> None:
         signature = _signature([f"{url}.{ending}" for ending in endings])
     except ReleaseUnavailable as error:
         raise AgentSourceError(f"{url} comes without its signature: {error}; {remedy}") from error
-    with tempfile.TemporaryDirectory(prefix="nomad-testkit-release-") as folder:
-        Path(folder, "sums").write_bytes(sums)
-        Path(folder, "sums.sig").write_bytes(signature)
-        key = ["--key", str(Path(own).expanduser().absolute())] if own else []
-        checked = complete(sys.executable, _CHECK, *key, f"{folder}/sums", f"{folder}/sums.sig", error=AgentSourceError)
-    if checked.returncode:
-        raise AgentSourceError(f"the signature of {url} is refused: {checked.stderr.strip()}; {remedy}")
+    verify_signature(url, sums, signature, own, error=AgentSourceError, remedy=remedy)
 
 
 def _signature(urls: list[str]) -> bytes:
@@ -155,7 +144,7 @@ def download(name: Product, version: str, sha256: str, folder: Path, progress: P
                 done += len(chunk)
                 if done - reported >= _PROGRESS_BYTES:
                     reported = done
-                    progress(f"downloading {name} {version}: {_mib(done)} of {_mib(total) if total else 'unknown'}")
+                    progress(f"downloading {name} {version}: {mib(done)} of {mib(total) if total else 'unknown'}")
         return archive
 
     progress(f"downloading {name} {version} ({licence(name, version)}) from {url}")
@@ -186,10 +175,6 @@ def _content(response: Response) -> bytes:
     return response.content
 
 
-def _mib(size: int) -> str:
-    return f"{size / 1024 / 1024:.0f} MiB"
-
-
 def _fetch(url: str, read: Callable[[Response], T], seconds: float = _SUMS_SECONDS, *, reached: bool = False) -> T:
     """GET `url`; try for `seconds` while the site is busy, and ATTEMPTS times if a connection stalls or breaks.
 
@@ -202,7 +187,7 @@ def _fetch(url: str, read: Callable[[Response], T], seconds: float = _SUMS_SECON
         nonlocal reached
         with requests.get(url, stream=True, timeout=(_CONNECT_SECONDS, _READ_SECONDS)) as response:
             reached = True
-            if response.status_code in _BUSY:
+            if response.status_code in BUSY:
                 return Pending(f"HTTP {response.status_code} {response.reason}")
             if response.status_code != 200:
                 raise ReleaseUnavailable(f"{url}: HTTP {response.status_code} {response.reason}")

@@ -6,20 +6,17 @@ import fnmatch
 import hashlib
 import os
 import re
-import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from nomad_testkit.downloads.sites import verify_signature
 from nomad_testkit.downloads.source_images.catalogue import Release, Vendor
 from nomad_testkit.downloads.source_images.lookup import ANY_DIGIT
 from nomad_testkit.downloads.source_images.transfer import NoSuchFile, Site, SourceUnavailable, mirrored
 from nomad_testkit.errors import ImageError
 from nomad_testkit.events import Progress
-from nomad_testkit.modules.bundle import host_scripts
-from nomad_testkit.programs import complete
 
 KEY_VARIABLE = "NOMAD_TESTKIT_SOURCE_KEY"
 """The file with the public key that signs the checksums of a mirror of source images (default: the vendors' keys)."""
@@ -84,16 +81,7 @@ def _check_signature(site: Site, url: str, sums: bytes, vendor: Vendor) -> bool:
         if vendor.always_signs or own:
             raise SourceRefused(f"{url} comes without its signature: {error}; {remedy}") from None
         return False
-    check = next(path for path in host_scripts() if path.name == "host_signature.py")
-    key = Path(own).expanduser().absolute() if own else vendor.key
-    with tempfile.TemporaryDirectory(prefix="nomad-testkit-source-") as folder:
-        Path(folder, "sums").write_bytes(sums)
-        Path(folder, "sums.gpg").write_bytes(signature)
-        done = complete(
-            sys.executable, check, "--key", key, f"{folder}/sums", f"{folder}/sums.gpg", error=SourceRefused
-        )
-    if done.returncode:
-        raise SourceRefused(f"the signature of {url} is refused: {done.stderr.strip()}; {remedy}")
+    verify_signature(url, sums, signature, own or vendor.key, error=SourceRefused, remedy=remedy)
     return True
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from nomad_testkit.downloads.retries import ATTEMPTS
+from nomad_testkit.downloads.sites import BUSY, mib
 from nomad_testkit.errors import ImageError, root_cause
 from nomad_testkit.events import Progress
 from nomad_testkit.files.disk_space import free_bytes
@@ -22,7 +23,6 @@ _RETRY_SECONDS = 2.0
 _PROGRESS_SECONDS = 5.0
 _CHUNK = 256 * 1024
 _LARGEST_INDEX = 4 * 2**20
-_BUSY = frozenset({408, 425, 429, 500, 502, 503, 504})
 _ABSENT = frozenset({403, 404, 410})
 """A site in S3 responds with 403 to a request for a file that it does not have."""
 
@@ -74,7 +74,7 @@ class Site:
                 for chunk in body.chunks:
                     content.extend(chunk)
                     if len(content) > _LARGEST_INDEX:
-                        raise SourceUnavailable(f"{url} is larger than {_mib(_LARGEST_INDEX)}")
+                        raise SourceUnavailable(f"{url} is larger than {mib(_LARGEST_INDEX)}")
 
         _retried(url, attempt, lambda: 0)
         return bytes(content)
@@ -87,17 +87,17 @@ class Site:
             with self._opened(url, file.stat().st_size) as body, file.open("r+b") as opened:
                 opened.truncate(done := opened.seek(body.start))
                 if (free := free_bytes(file)) < body.total - done:
-                    needed = f"{title} needs {_mib(body.total - done)} in {file.parent}"
-                    raise SourceUnavailable(f"{needed}, which has {_mib(free)} free")
-                size = f" of {_mib(body.total)}" if body.total else ""
+                    needed = f"{title} needs {mib(body.total - done)} in {file.parent}"
+                    raise SourceUnavailable(f"{needed}, which has {mib(free)} free")
+                size = f" of {mib(body.total)}" if body.total else ""
                 resuming = "resuming at " if done else ""
-                progress(f"downloading {title} from {url}: {resuming}{_mib(done)}{size}")
+                progress(f"downloading {title} from {url}: {resuming}{mib(done)}{size}")
                 reported = time.monotonic()
                 for chunk in body.chunks:
                     done += opened.write(chunk)
                     if time.monotonic() - reported >= _PROGRESS_SECONDS:
                         reported = time.monotonic()
-                        progress(f"downloading {title}: {_mib(done)}{size}")
+                        progress(f"downloading {title}: {mib(done)}{size}")
 
         _retried(url, attempt, lambda: file.stat().st_size)
 
@@ -117,7 +117,7 @@ class Site:
                 if status == 416 and start:  # nothing follows; the checksum decides whether the file is right
                     yield _Body(start, start, iter(()))
                     return
-                if status in _BUSY:
+                if status in BUSY:
                     raise _Interrupted(f"HTTP {status} {response.reason}")
                 if status not in (200, 206):
                     kind = NoSuchFile if status in _ABSENT else SourceUnavailable
@@ -157,7 +157,3 @@ def _retried(url: str, attempt: Callable[[], None], size: Callable[[], int]) -> 
             if failures == ATTEMPTS:
                 raise SourceUnavailable(f"{url} failed in {ATTEMPTS} attempts in a row ({error})") from None
         time.sleep(_RETRY_SECONDS * failures)
-
-
-def _mib(size: int) -> str:
-    return f"{size / 2**20:.0f} MiB"
