@@ -50,9 +50,8 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.sweep.other_regions import copy_clients, destroy_copies, note_regions
 from nomad_testkit.sweep.packer_leftovers import ami_name, untagged
-from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets import remedy_for_ami, without_stored_ami
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import LaunchRequest, Target, find_image, is_real_account, snapshots_of
 from nomad_testkit.targets.network import Instance

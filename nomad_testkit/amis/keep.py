@@ -23,9 +23,8 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, PROMOTED_TAG, RUN_TAG, expiry_tags, tag_list, tag_value
 from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.other_regions import destroy_copies
-from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets import open_target
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import Target, find_image, find_instances, snapshots_of
 from nomad_testkit.targets.embedded import imported

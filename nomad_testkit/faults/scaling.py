@@ -13,7 +13,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.faults.repairs import UndoOrder, undoes
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found, probe_aws, retry_transient
+from nomad_testkit.targets.aws.errors import probe_aws, retry_transient, unless_missing
 from nomad_testkit.targets.aws.scaling_groups import find_scaling_group, scaling_groups
 from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -138,11 +138,8 @@ def restore_size(
 def restore_source(cluster: Cluster, hosts: Sequence[Host], *, group: str, source: Json, copy: str) -> None:
     """Let a group launch from its former launch template or configuration again, and delete the `copy` of that."""
     update(cluster, group, **source)
-    try:
-        as_target(cluster.target).client("ec2").delete_launch_template(LaunchTemplateName=copy)
-    except AWS_ERRORS as error:
-        if not is_not_found(error):
-            raise
+    ec2 = as_target(cluster.target).client("ec2")
+    unless_missing(partial(ec2.delete_launch_template, LaunchTemplateName=copy))
 
 
 def runtime_tag(group: str) -> dict[str, Any]:

@@ -18,9 +18,9 @@ from nomad_testkit.runs.tags import (
     tag_value,
 )
 from nomad_testkit.sweep import ec2_kinds
-from nomad_testkit.sweep.resources import KINDS, Resource, unless_missing
+from nomad_testkit.sweep.resources import KINDS, Resource
 from nomad_testkit.sweep.service_kinds import SERVICE_KINDS, kind_of
-from nomad_testkit.targets.aws.errors import AWS_ERRORS
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, unless_missing
 from nomad_testkit.targets.base import snapshots_of
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from nomad_testkit.runs.tags import (
 from nomad_testkit.sweep.deletion import AFTER_SECURITY_GROUPS, BEFORE_SECURITY_GROUPS, ORDER, Deletions
 from nomad_testkit.sweep.ec2_kinds import ADDRESS, INTERFACE, SUBNET, Facts, described, state_of
 from nomad_testkit.sweep.packer_leftovers import tag_untagged
-from nomad_testkit.sweep.resources import KINDS, Inventory, Resource, unless_missing
+from nomad_testkit.sweep.resources import KINDS, Inventory, Resource
 from nomad_testkit.sweep.service_kinds import is_missing
 from nomad_testkit.sweep.tag_search import Clients, Scope, TagSearch
 from nomad_testkit.targets.aws.errors import (
@@ -36,6 +36,7 @@ from nomad_testkit.targets.aws.errors import (
     is_in_use,
     is_not_found,
     retry_transient,
+    unless_missing,
     was_retried,
 )
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until

@@ -9,8 +9,7 @@ from typing import Any
 
 from botocore.exceptions import ClientError
 
-from nomad_testkit.sweep.resources import unless_missing
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found, unless_missing
 
 Facts = Mapping[str, Any]
 

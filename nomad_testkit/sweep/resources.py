@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
@@ -28,10 +28,8 @@ from nomad_testkit.runs.tags import (
     tag_value,
 )
 from nomad_testkit.sweep.packer_leftovers import untagged
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found
+from nomad_testkit.targets.aws.errors import unless_missing
 from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups
-
-T = TypeVar("T")
 
 RUN_NAME = re.compile(r".*-nt-[0-9]{8}-[0-9a-f]{6}")
 DEFAULT = "sweep never deletes a default; if its VPC is not the run's, remove the tag"
@@ -110,19 +108,6 @@ KINDS: Mapping[str, Kind] = {
     IMAGE: Kind("image", "Name", "CreationDate", id="ImageId", asked={"Owners": ["self"]}),
     SNAPSHOT: Kind("snapshot", "SnapshotId", "StartTime", asked={"OwnerIds": ["self"]}),
 }
-
-
-def unless_missing(call: Callable[[], T]) -> T | None:
-    """Make a call, and return None if its resource does not exist. Raise boto3's other errors.
-
-    AWS answers so to a deletion, too, that botocore has sent twice because the first response was lost.
-    """
-    try:
-        return call()
-    except AWS_ERRORS as error:
-        if is_not_found(error):
-            return None
-        raise
 
 
 class Inventory:

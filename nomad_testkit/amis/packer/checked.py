@@ -16,8 +16,7 @@ from nomad_testkit.amis.packer.values import Values
 from nomad_testkit.errors import DeployError
 from nomad_testkit.hcl.blocks import UNKNOWN
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
-from nomad_testkit.sweep.resources import unless_missing
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import Target, default_network
 

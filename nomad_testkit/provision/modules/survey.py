@@ -12,9 +12,8 @@ from nomad_testkit.examples.example import Example, Group
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.examples.tables import example_error
 from nomad_testkit.provision.modules.auto_scaling_group import Placement
-from nomad_testkit.sweep.resources import unless_missing
 from nomad_testkit.targets import is_own_image, remedy_for_ami
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error, unless_missing
 from nomad_testkit.targets.base import Target, find_image, find_zones, one_subnet_per_zone, subnet_of
 from nomad_testkit.targets.network import Network
 

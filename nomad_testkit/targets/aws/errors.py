@@ -103,6 +103,19 @@ def is_transient(error: Exception) -> bool:
     return is_throttled(error) or is_unsure(error)
 
 
+def unless_missing(call: Callable[[], T]) -> T | None:
+    """Make a call, and return None if its resource does not exist. Raise boto3's other errors.
+
+    AWS answers so to a deletion, too, that botocore has sent twice because the first response was lost.
+    """
+    try:
+        return call()
+    except AWS_ERRORS as error:
+        if is_not_found(error):
+            return None
+        raise
+
+
 def probe_aws(probe: Callable[[], Ok[T] | Pending | Broken]) -> Ok[T] | Pending | Broken:
     """Call a probe that only reads; a transient error counts as Pending, any other as Broken."""
     try:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from nomad_testkit.errors import UsageError
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_not_found
+from nomad_testkit.targets.aws.errors import unless_missing
 from nomad_testkit.targets.base import default_network, one_subnet_per_zone
 from nomad_testkit.targets.network import Network
 
@@ -53,12 +53,7 @@ def chosen_network(ec2: Any, vpc_id: str | None, region: str, *, source: str = "
 
 
 def _vpcs(ec2: Any, **which: Any) -> list[dict[str, Any]]:
-    try:
-        return list(ec2.describe_vpcs(**which)["Vpcs"])
-    except AWS_ERRORS as error:
-        if is_not_found(error):
-            return []
-        raise
+    return unless_missing(lambda: list(ec2.describe_vpcs(**which)["Vpcs"])) or []
 
 
 def _listed(vpcs: Sequence[dict[str, Any]]) -> str:
