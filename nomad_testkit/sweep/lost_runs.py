@@ -14,7 +14,7 @@ from nomad_testkit.runs.journal import Entry, Journal
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.resources import Inventory, Resource
 from nomad_testkit.sweep.tag_search import Clients, Scope, TagSearch, is_account_wide
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, retry_transient
 from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
@@ -147,7 +147,7 @@ def destroy_lost(
 def _look(region: str, client: Clients, journals: Mapping[str, Journal]) -> list[Resource]:
     inventory = Inventory(client, None, follow=True, of_packer=True)
     try:
-        resources = retry_transient(f"a look at {region}", inventory.everything, deadline=Deadline.after(RETRY_SECONDS))
+        resources = retry_transient(f"a look at {region}", inventory.everything)
         known = {(resource.kind, resource.name) for resource in resources}
         for entry in _remembered(journals.values()):
             if (entry.kind, entry.name) not in known:

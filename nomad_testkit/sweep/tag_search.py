@@ -118,7 +118,7 @@ class TagSearch:
         return (f"{resource.kind} {arn}" if arn else str(resource)) + (resource.stays and f": {resource.stays}")
 
     def _ask(self, call: Callable[[], T]) -> T:
-        deadline = self._deadline.child(RETRY_SECONDS) if self._deadline else Deadline.after(RETRY_SECONDS)
+        deadline = self._deadline.child(RETRY_SECONDS) if self._deadline else None
         return retry_transient("a search by tag", call, deadline=deadline)
 
     def _warn(self, what: str, error: Exception) -> None:

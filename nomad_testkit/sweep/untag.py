@@ -9,8 +9,7 @@ from botocore.exceptions import ClientError
 
 from nomad_testkit.runs.tags import EXPIRES_TAG, RUN_TAG
 from nomad_testkit.sweep.service_kinds import is_missing
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, retry_transient
-from nomad_testkit.wait import Deadline
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, retry_transient
 
 _KEYS = [RUN_TAG, EXPIRES_TAG]
 
@@ -18,9 +17,7 @@ _KEYS = [RUN_TAG, EXPIRES_TAG]
 def untag(client: Callable[[str], Any], resource_id: str, arn: str) -> None:
     """Remove the tags, if the resource exists and has them; one without an ARN is EC2's. Raise boto3's errors."""
     try:
-        retry_transient(
-            "removing tags", lambda: _untag(client, resource_id, arn), deadline=Deadline.after(RETRY_SECONDS)
-        )
+        retry_transient("removing tags", lambda: _untag(client, resource_id, arn))
     except AWS_ERRORS as error:
         if not is_missing(error):
             raise

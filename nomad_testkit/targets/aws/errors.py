@@ -141,10 +141,11 @@ def as_probe(
     return probe
 
 
-def retry_transient(what: str, action: Callable[[], T], *, deadline: Deadline) -> T:
+def retry_transient(what: str, action: Callable[[], T], *, deadline: Deadline | None = None) -> T:
     """Retry an idempotent call, such as a deletion, while its error is transient.
 
-    Raise the last error at the deadline, and any other at once.
+    Raise the last error at the deadline, by default after RETRY_SECONDS, and any other at once.
     """
+    deadline = deadline or Deadline.after(RETRY_SECONDS)
     probe = as_probe(action, deadline, lambda error: is_transient(error) or code_of(error) in CHANGING)
     return wait_until(what, probe, deadline=deadline, interval=INTERVAL)
