@@ -7,12 +7,10 @@ from dataclasses import dataclass
 
 from nomad_testkit.modules.cluster_tables import Fault
 from nomad_testkit.modules.iam_policies import POLICIES
-from nomad_testkit.modules.ports import Port
+from nomad_testkit.modules.ports import CONSUL_HTTP, CONSUL_HTTPS, Port
 from nomad_testkit.modules.security_group_rules import (
-    ConsulApiPorts,
     ConsulClientPorts,
     ConsulPorts,
-    NomadJobPorts,
     NomadPorts,
     count_faults,
     port_faults,
@@ -48,8 +46,15 @@ class ConsulClientRules(ConsulClientPorts, ExtraRules):
 
 
 @dataclass(frozen=True, kw_only=True)
-class ConsulApiRules(ConsulApiPorts, ExtraRules):
-    """The variables of consul-api-security-group-rules, which upstream lacks."""
+class ConsulApiRules(ExtraRules):
+    """The variables of consul-api-security-group-rules; upstream opens an agent's API on servers only."""
+
+    http_api_port: int = CONSUL_HTTP
+    https_api_port: int = CONSUL_HTTPS
+
+    @property
+    def ports(self) -> tuple[Port, ...]:
+        return Port("tcp", self.http_api_port, "Consul HTTP API"), Port("tcp", self.https_api_port, "Consul HTTPS API")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,11 +63,20 @@ class NomadRules(NomadPorts, ExtraRules):
 
 
 @dataclass(frozen=True, kw_only=True)
-class NomadJobRules(NomadJobPorts, ExtraRules):
+class NomadJobRules(ExtraRules):
     """The variables of nomad-job-security-group-rules, which upstream lacks.
 
     The rules admit the hosts of all groups of the cluster, and others only if their own variables name them.
+    The ports are those that a Nomad client assigns to allocations, named as in its configuration.
     """
+
+    min_dynamic_port: int = 20000
+    max_dynamic_port: int = 32000
+
+    @property
+    def ports(self) -> tuple[Port, ...]:
+        first, last, purpose = self.min_dynamic_port, self.max_dynamic_port, "Nomad dynamic ports"
+        return Port("tcp", first, purpose, last), Port("udp", first, purpose, last)
 
     def faults(self) -> Iterator[Fault]:
         yield from super().faults()

@@ -62,18 +62,6 @@ class ConsulClientPorts:
 
 
 @dataclass(frozen=True, kw_only=True)
-class ConsulApiPorts:
-    """The ports of a Consul agent's API with and without TLS; upstream opens them on servers only."""
-
-    http_api_port: int = CONSUL_HTTP
-    https_api_port: int = CONSUL_HTTPS
-
-    @property
-    def ports(self) -> tuple[Port, ...]:
-        return Port("tcp", self.http_api_port, "Consul HTTP API"), Port("tcp", self.https_api_port, "Consul HTTPS API")
-
-
-@dataclass(frozen=True, kw_only=True)
 class NomadPorts:
     """The ports of a Nomad agent; a client listens only on the first."""
 
@@ -89,19 +77,6 @@ class NomadPorts:
             Port("tcp", self.serf_port, "Nomad Serf WAN"),
             Port("udp", self.serf_port, "Nomad Serf WAN"),
         )
-
-
-@dataclass(frozen=True, kw_only=True)
-class NomadJobPorts:
-    """The ports that a Nomad client assigns to allocations; the variables are named as in its configuration."""
-
-    min_dynamic_port: int = 20000
-    max_dynamic_port: int = 32000
-
-    @property
-    def ports(self) -> tuple[Port, ...]:
-        first, last, purpose = self.min_dynamic_port, self.max_dynamic_port, "Nomad dynamic ports"
-        return Port("tcp", first, purpose, last), Port("udp", first, purpose, last)
 
 
 def port_faults(module: Any) -> Iterator[Fault]:
