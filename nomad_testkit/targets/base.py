@@ -282,6 +282,10 @@ class OnEc2(ABC):
         """Find the instances of a run by their tags, terminated ones too."""
         return instances(self.client, run_id, terminated=True)
 
+    def console(self, instance: Instance) -> str:
+        """Return an instance's console output."""
+        return console_output(self.client("ec2"), instance.instance_id)
+
     def access(self, instance: Instance) -> AccessPath | None:
         """Return None: the run has a key and secrets of its own."""
         return None

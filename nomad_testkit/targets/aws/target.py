@@ -12,7 +12,7 @@ from nomad_testkit.targets.aws import cost, permissions, quotas
 from nomad_testkit.targets.aws.account import AwsSession, Identity
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.aws.network import chosen_network, describe_network, source_blocks
-from nomad_testkit.targets.base import LaunchRequest, OnEc2, console_output, find_image, find_zones
+from nomad_testkit.targets.base import LaunchRequest, OnEc2, find_image, find_zones
 from nomad_testkit.targets.network import Network, Subnet
 
 if TYPE_CHECKING:
@@ -218,10 +218,6 @@ class AwsTarget(OnEc2):
     def address(self, instance: Instance) -> str:
         """Return an instance's public address, or its private one in a VPC without public addresses."""
         return instance.public_ip or instance.private_ip
-
-    def console(self, instance: Instance) -> str:
-        """Return an instance's console output."""
-        return console_output(self.client("ec2"), instance.instance_id)
 
     def interrupt_spot(self, instance_ids: Sequence[str], *, notice: float) -> None:
         """Refuse: on AWS, only an experiment of the Fault Injection Service can do this."""

@@ -24,7 +24,7 @@ from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import EC2_OPTIONS, Settings
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
-from nomad_testkit.targets.base import OnEc2, console_output, default_network, find_image
+from nomad_testkit.targets.base import OnEc2, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, imported
 from nomad_testkit.targets.embedded.imported import home_of
 from nomad_testkit.targets.embedded.stand_in_image import login_of
@@ -244,10 +244,6 @@ class EmbeddedTarget(OnEc2):
     def address(self, instance: Instance) -> str:
         """Return the address at which this machine reaches an instance: 127.31.A.B for 172.31.A.B."""
         return self.ec2.public_address(instance.private_ip)
-
-    def console(self, instance: Instance) -> str:
-        """Return an instance's console output."""
-        return console_output(self.client("ec2"), instance.instance_id)
 
     def interrupt_spot(self, instance_ids: Sequence[str], *, notice: float) -> None:
         """Announce the interruption of instances, which follows after `notice` seconds."""
