@@ -15,12 +15,9 @@ from nomad_testkit.events import Progress
 
 def get_vault(*, cache: Cache | None = None, progress: Progress) -> Path:
     """Return the `vault` of PATH, in any version, or else the known version. Raises AgentSourceError and CacheError."""
-    if found := shutil.which("vault"):
-        return _checked(Path(found))
-    return get_tool("vault", VAULT_VERSION, cache=cache, progress=progress)
-
-
-def _checked(path: Path) -> Path:
+    if not (found := shutil.which("vault")):
+        return get_tool("vault", VAULT_VERSION, cache=cache, progress=progress)
+    path = Path(found)
     name, version = reported_version(path)
     if name != "vault":
         raise AgentSourceError(f"{path} is {name} {version}; expected vault")

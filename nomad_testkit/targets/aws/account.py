@@ -296,11 +296,9 @@ def home_region() -> str:
 
 def partition_of(region: str) -> str:
     """Return AWS's name for the part of it that has a region, such as ``aws-us-gov``; ``aws`` for a new region."""
-    from botocore.exceptions import UnknownRegionError
-
     try:
         return str(_session(None).get_partition_for_region(region))
-    except UnknownRegionError:
+    except aws.UnknownRegionError:
         return "aws"
 
 
@@ -352,17 +350,13 @@ def credentials_end(session: Any, *, asks_for_code: bool) -> CredentialsEnd:
     elif method == "sso":
         until = _login_end(session)
     elif method == "env":
-        until = until or _given_end()
+        until = until or _time(os.environ.get("AWS_CREDENTIAL_EXPIRATION"))
     elif method != "assume-role" or not asks_for_code:
         until = None
     if until is not None:
         return CredentialsEnd((until - datetime.now(UTC)).total_seconds())
     fixed = method in ("env", "shared-credentials-file", "config-file")
     return CredentialsEnd(unknown=fixed and bool(credentials.get_frozen_credentials().token))
-
-
-def _given_end() -> datetime | None:
-    return _time(os.environ.get("AWS_CREDENTIAL_EXPIRATION"))
 
 
 def _token_end(session: Any) -> datetime | None:
@@ -378,7 +372,6 @@ def _token_end(session: Any) -> datetime | None:
 
 def _login_end(session: Any) -> datetime | None:
     """Return the end of an SSO login that botocore cannot refresh."""
-    from botocore.exceptions import BotoCoreError
     from botocore.utils import JSONFileCache, SSOTokenLoader
 
     config = session.get_scoped_config()
@@ -388,7 +381,7 @@ def _login_end(session: Any) -> datetime | None:
         start_url = session.full_config.get("sso_sessions", {}).get(name, {}).get("sso_start_url")
     try:
         token = SSOTokenLoader(JSONFileCache(Path("~/.aws/sso/cache").expanduser()))(start_url, name)
-    except (BotoCoreError, OSError, ValueError):
+    except (aws.BotoCoreError, OSError, ValueError):
         return None
     return None if token.get("refreshToken") else _time(token.get("expiresAt"))
 

@@ -10,20 +10,21 @@ from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
 Json = Mapping[str, Any]
 
 
-def all_scaling_groups(autoscaling: Any) -> Iterator[Json]:
-    """Yield every group of the account in the client's region, including those of strangers."""
-    return _all_pages(autoscaling)
+def all_scaling_groups(autoscaling: Any, **request: Any) -> Iterator[Json]:
+    """Yield every group of the account in the client's region that a request matches, including those of strangers."""
+    for page in autoscaling.get_paginator("describe_auto_scaling_groups").paginate(**request):
+        yield from page.get("AutoScalingGroups") or ()  # AWS leaves out some empty lists
 
 
 def scaling_groups(autoscaling: Any, run_id: str) -> Iterator[Json]:
     """Yield the groups that have a run's tag."""
-    yield from _all_pages(autoscaling, Filters=[{"Name": f"tag:{RUN_TAG}", "Values": [checked_run_id(run_id)]}])
+    yield from all_scaling_groups(autoscaling, Filters=[{"Name": f"tag:{RUN_TAG}", "Values": [checked_run_id(run_id)]}])
 
 
 def scaling_groups_named(autoscaling: Any, names: Collection[str]) -> Iterator[Json]:
     """Yield those of some groups that exist."""
     if names:  # AWS takes an empty list for all groups
-        yield from _all_pages(autoscaling, AutoScalingGroupNames=list(names))
+        yield from all_scaling_groups(autoscaling, AutoScalingGroupNames=list(names))
 
 
 def find_scaling_group(autoscaling: Any, name: str) -> Json | None:
@@ -31,8 +32,3 @@ def find_scaling_group(autoscaling: Any, name: str) -> Json | None:
     # A single group needs no second page.
     groups: list[Json] = autoscaling.describe_auto_scaling_groups(AutoScalingGroupNames=[name])["AutoScalingGroups"]
     return groups[0] if groups else None
-
-
-def _all_pages(autoscaling: Any, **request: Any) -> Iterator[Json]:
-    for page in autoscaling.get_paginator("describe_auto_scaling_groups").paginate(**request):
-        yield from page.get("AutoScalingGroups") or ()  # AWS leaves out some empty lists

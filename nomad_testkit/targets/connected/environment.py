@@ -12,15 +12,13 @@ import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
 from urllib.parse import unquote, urlsplit
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.clients.transport import UNIX
 from nomad_testkit.ec2.upstream_proxy import proxy_variable
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.redaction import remember
-
-AgentName = Literal["consul", "nomad"]
 
 _TRUE = ("1", "t", "true")
 """What Go's strconv.ParseBool takes for true, in small letters."""

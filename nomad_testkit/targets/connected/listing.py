@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar
 from urllib.parse import urlsplit
 
 from nomad_testkit.agents.access import AccessPath
@@ -18,10 +18,9 @@ from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import AgentApiError, HostError, Lacking, NeedsAccess
 
 if TYPE_CHECKING:
-    from nomad_testkit.targets.connected.apis import ClusterApis
+    from nomad_testkit.targets.connected.apis import ClientT, ClusterApis
     from nomad_testkit.targets.connected.members import Member
 
-ClientT = TypeVar("ClientT", NomadClient, ConsulClient)
 
 QUICKLY = 1.0
 """Seconds in which an agent's own address must take a connection; behind a load balancer it never does."""

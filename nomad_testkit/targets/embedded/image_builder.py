@@ -41,11 +41,6 @@ def base(cache: Cache, progress: Progress) -> LocalImage:
     return LocalImage(image_id(key), base_image.NAME, (root,), *facts, imitation=True)
 
 
-def source_images(cache: Cache, progress: Progress) -> list[LocalImage]:
-    """List the images that every cloud offers to templates and lookups, the base image first. Raise as `base`."""
-    return [base(cache, progress)]
-
-
 def agents_image(
     cache: Cache, below: LocalImage, agents: Sequence[Agent], *, region: str, progress: Progress
 ) -> LocalImage:

@@ -38,20 +38,13 @@ def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
     if not programs.missing_machine():
         where = f"{platform.system()} {platform.machine()}, Python {platform.python_version()}, root"
         needs.insert(0, Requirement.met("machine", where))
-    return [*dict.fromkeys(needs), haproxy(), *container_tools(), *_limits(), *_prepared(settings, progress)]
-
-
-def haproxy() -> Requirement:
-    """Look for HAProxy: only load balancers need it, so a machine without it is ready."""
-    return _on_demand("haproxy", "load balancers")
-
-
-def container_tools() -> list[Requirement]:
-    """Look for what only container images need."""
-    return [_on_demand(name, "container images") for name in store.PROGRAMS]
+    optional = [_on_demand("haproxy", "load balancers")]
+    optional += [_on_demand(name, "container images") for name in store.PROGRAMS]
+    return [*dict.fromkeys(needs), *optional, *_limits(), *_prepared(settings, progress)]
 
 
 def _on_demand(name: str, purpose: str) -> Requirement:
+    """Look for a program that only one feature needs, so a machine without it is ready."""
     what = f"{name} ({purpose})"
     if place := programs.find(name):
         return Requirement.met(what, place, optional=True)

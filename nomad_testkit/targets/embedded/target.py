@@ -96,7 +96,7 @@ class EmbeddedTarget(OnEc2):
         if missing := preflight(settings, cache):
             raise PreflightError(missing)
         prepare.make_missing(settings, cache=cache, progress=progress)
-        below, *others = image_builder.source_images(cache, progress)
+        below = image_builder.base(cache, progress)
         trial.prove_once(cache, below, region=settings.region, progress=progress)
         agents = get_agents(settings, cache=cache, progress=progress)
         own = image_builder.agents_image(cache, below, agents, region=settings.region, progress=progress)
@@ -106,7 +106,7 @@ class EmbeddedTarget(OnEc2):
             sites[RELEASES] = release_mirror(agents, cache=cache, progress=progress)
         progress("starting the embedded EC2")
         stored = imported.imported_images()
-        images = [own, below, *others, *(image.local() for image in stored)]
+        images = [own, below, *(image.local() for image in stored)]
         for risk in unprotected(images):
             progress(risk)
         target = cls(
