@@ -13,7 +13,6 @@ from pathlib import Path
 from nomad_testkit.downloads.agents import golang
 from nomad_testkit.downloads.agents.binary import AgentName
 from nomad_testkit.downloads.agents.versions import KNOWN
-from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import Requirement
 from nomad_testkit.events import Progress
 
@@ -79,7 +78,7 @@ def build(
     name: AgentName, version: str, folder: Path, progress: Progress, *, meanwhile: Callable[[], object] = bool
 ) -> Path:
     """Build `name` in one of its pinned versions into `folder` and return the binary's path; see `golang.build`."""
-    return golang.build(_program(name, version), machine_architecture(), folder, progress, meanwhile=meanwhile)
+    return golang.build(_program(name, version), folder, progress, meanwhile=meanwhile)
 
 
 def _program(name: AgentName, version: str) -> golang.GoProgram:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.retries import ATTEMPTS, StallWatch, run_download, was_interrupted
 from nomad_testkit.errors import AgentSourceError, Requirement, WaitTimeout
 from nomad_testkit.events import Progress
@@ -54,9 +55,7 @@ def preflight(program: GoProgram) -> list[Requirement]:
     return lacking + (missing(*NEEDED_WITH_GO) if program.cgo and "CC" not in os.environ else [])
 
 
-def build(
-    program: GoProgram, architecture: str, folder: Path, progress: Progress, *, meanwhile: Callable[[], object] = bool
-) -> Path:
+def build(program: GoProgram, folder: Path, progress: Progress, *, meanwhile: Callable[[], object] = bool) -> Path:
     """Build a program into `folder` and return the binary's path; `meanwhile` is called once Go is at work.
 
     `progress` gets a line every few seconds. What Go has compiled stays in its own cache, so a build that was ended
@@ -85,7 +84,7 @@ def build(
                 command,
                 cwd=module,
                 # Go removes its temporary files only if it ends by itself.
-                env=_build_environment(program, architecture) | {"GOTMPDIR": str(scratch)},
+                env=_build_environment(program) | {"GOTMPDIR": str(scratch)},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=subprocess.STDOUT,
@@ -132,13 +131,13 @@ def _go_too_old(go: str, program: GoProgram) -> list[Requirement]:
     return [Requirement(f"{words} ({go} is {release[1]}.{release[2]})", _INSTALL_GO)]
 
 
-def _build_environment(program: GoProgram, architecture: str) -> dict[str, str]:
+def _build_environment(program: GoProgram) -> dict[str, str]:
     return {
         **os.environ,
         **_OWN_SETTINGS,
         "GOFLAGS": "-mod=readonly -buildvcs=false",
         "GOOS": "linux",
-        "GOARCH": architecture,
+        "GOARCH": machine_architecture(),
         "CGO_ENABLED": "1" if program.cgo else "0",
     }
 

@@ -47,8 +47,7 @@ class Judgement:
 
 def preflight(cache: Cache) -> list[Requirement]:
     """List what this machine lacks for `get_checker`, without building anything."""
-    architecture = machine_architecture()
-    return [] if cache.find(_KIND, _key(architecture)) is not None else golang.preflight(_program())
+    return [] if cache.find(_KIND, _key()) is not None else golang.preflight(_program())
 
 
 def get_checker(cache: Cache | None, progress: Progress) -> Path:
@@ -56,15 +55,10 @@ def get_checker(cache: Cache | None, progress: Progress) -> Path:
 
     Raises PreflightError if something for the build is missing, AgentSourceError if it fails, and CacheError.
     """
-    architecture = machine_architecture()
     cache = cache or Cache()
     if missing := preflight(cache):
         raise PreflightError(missing)
-
-    def make(content: Path) -> None:
-        golang.build(_program(), architecture, content, progress)
-
-    return cache.get(_KIND, _key(architecture), make, progress) / _NAME
+    return cache.get(_KIND, _key(), lambda folder: golang.build(_program(), folder, progress), progress) / _NAME
 
 
 def check_history(
@@ -96,8 +90,8 @@ def _program() -> golang.GoProgram:
     return golang.GoProgram(_NAME, match[1], _MODULE, ".")
 
 
-def _key(architecture: str) -> dict[str, str]:
+def _key() -> dict[str, str]:
     digest = hashlib.sha256(repr(golang.GoProgram(_NAME, "", Path(), ".")).encode())
     for file in sorted(_MODULE.iterdir()):
         digest.update(file.name.encode() + b"\0" + file.read_bytes())
-    return {"program": _NAME, "architecture": architecture, "recipe": digest.hexdigest()[:12]}
+    return {"program": _NAME, "architecture": machine_architecture(), "recipe": digest.hexdigest()[:12]}
