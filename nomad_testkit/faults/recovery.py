@@ -62,26 +62,24 @@ def recover(cluster: Cluster, *, dry_run: bool = False) -> list[FoundFault]:
         return []
     faults: list[FoundFault] = []
     lock = FileLock(folder.with_name(RECOVERY_LOCK), create=False)
-    try:
+    with ExitStack() as claimed:
+        claimed.callback(lock.release)
         with suppress(FileNotFoundError):  # the run has just been forgotten
             lock.acquire("another process to undo faults")
         paths = sorted(folder.glob("*.jsonl"), key=_modified, reverse=True)
-        with ExitStack() as claimed:
-            left: list[tuple[Journal, Entry]] = []
-            for path in paths:
-                journal = Journal(path)
-                if _claim(path, claimed):
-                    left += [(journal, entry) for entry in reversed(journal.left())]
-                else:
-                    faults += [FoundFault(_what(fault), "held") for fault in journal.left()]
-            # Sorted by undo order over all journals; of equal ones, the last fault is undone first.
-            for journal, entry in sorted(left, key=lambda pair: _undo_order(pair[1])):
-                why = "the run is about to be destroyed" if dry_run else _undo(cluster, entry)
-                if not why:
-                    journal.destroyed(entry.kind, entry.name)
-                faults.append(FoundFault(_what(entry), "left" if why else "undone", why))
-    finally:
-        lock.release()
+        left: list[tuple[Journal, Entry]] = []
+        for path in paths:
+            journal = Journal(path)
+            if _claim(path, claimed):
+                left += [(journal, entry) for entry in reversed(journal.left())]
+            else:
+                faults += [FoundFault(_what(fault), "held") for fault in journal.left()]
+        # Sorted by undo order over all journals; of equal ones, the last fault is undone first.
+        for journal, entry in sorted(left, key=lambda pair: _undo_order(pair[1])):
+            why = "the run is about to be destroyed" if dry_run else _undo(cluster, entry)
+            if not why:
+                journal.destroyed(entry.kind, entry.name)
+            faults.append(FoundFault(_what(entry), "left" if why else "undone", why))
     if any(fault.state == "undone" for fault in faults):
         cluster.refresh()
     return faults

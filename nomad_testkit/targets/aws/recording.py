@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -45,11 +44,8 @@ def record_calls(session: Any, folder: Path) -> None:
             "answer": response_dict["body"].decode(errors="replace") if response_dict else None,
         }
         line = _ACCOUNT.sub(lambda found: found["other_id"] or "123456789012", redact(json.dumps(facts, default=str)))
-        descriptor = owner_only(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
-        try:
-            os.write(descriptor, f"{line}\n".encode())
-        finally:
-            os.close(descriptor)
+        with open(path, "ab", buffering=0, opener=owner_only) as file:
+            file.write(f"{line}\n".encode())
 
     session.register("before-parameter-build", before)
     session.register("response-received", after)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import asdict
 from typing import Any, ClassVar
 
@@ -29,11 +29,8 @@ class ConnectedSource(ClusterApis, OldConnectedSource):
     @contextmanager
     def attach(cls, description: Mapping[str, Any]) -> Iterator[ConnectedSource]:
         """Use the connection that `describe` returned, with the secrets of this process's environment."""
-        source = cls(with_identity(Connection.from_description(description)))
-        try:
+        with closing(cls(with_identity(Connection.from_description(description)))) as source:
             yield source
-        finally:
-            source.close()
 
     def instances(self, run_id: str) -> list[Instance]:
         """List the hosts that the agents know; the run does not matter, since it has only one cluster."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 from urllib.parse import urlsplit
@@ -134,14 +134,11 @@ class EmbeddedTarget(OnEc2):
     @contextmanager
     def attach(cls, description: Mapping[str, Any]) -> Iterator[EmbeddedTarget]:
         """Attach to a cloud of another process, and keep it alive meanwhile. Raise Ec2Error if it has ended."""
-        ec2 = EmbeddedEc2.attach(Path(description["state_dir"]))
-        try:
+        with closing(EmbeddedEc2.attach(Path(description["state_dir"]))) as ec2:
             if ec2.warden_pid != description["warden_pid"]:
                 raise Ec2Error(f"the embedded cloud of {ec2.state_dir} has ended, and another has taken its place")
             layers = [Path(layer) for layer in description.get("own_layers", ())]
             yield cls(ec2, own_image=description.get("own_image", ""), ami=description.get("ami"), own_layers=layers)
-        finally:
-            ec2.close()
 
     def _leave(self) -> None:
         if self._kept:
