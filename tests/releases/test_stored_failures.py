@@ -38,6 +38,10 @@ RETIRED: dict[str, tuple[int, str]] = {
     "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it.": (
         _OF_THE_WRITER
     ),
+    "the signature of {} is refused: {}; {}": (1, "`verify_signature` gives the same message"),
+    "{} MiB": (1, "`mib` gives the same text"),
+    "{}s": (1, "a capacity timeout was printed only to be parsed again"),
+    "module {} has no attribute {}": (1, "Python gives the same message"),
     "another writer of {}": _OF_THE_WRITER,
     "/v1/job/{}": (1, "`Job.dispatch` requests the same URLs, so an error names the same one"),
     "apt containerd dhcp dnf docker dpkg rpm systemd yum": _OF_A_DIFF,
