@@ -94,6 +94,7 @@ class Mutant:
         for part in self.function.split("."):
             definitions = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
             named = [one for one in scope if isinstance(one, definitions) and one.name == part]
+            named = [one for one in named if "overload" not in map(ast.unparse, one.decorator_list)]
             if len(named) != 1:
                 raise ValueError(f"{self.place}: expected one definition of {part!r}, found {len(named)}")
             node, scope = named[0], named[0].body

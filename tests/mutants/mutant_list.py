@@ -85,7 +85,6 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("Job._stored", "submission_of(stored) != submission_of(self.spec)", "False"),
     ],
     ("jobs/copies.py", "updates"): [("_isolate_services", "name in own or ", "")],
-    ("checks/scheduling.py", "checks_scheduling"): [("_faults", "sorted(state.counts.items()) or groups", "groups")],
     ("jobs/stopping.py", "kept_ids"): [("Stop._is_own", "and submission_of(current) == submission", "")],
     # The frame of the checks, and their arguments
     ("cluster/check.py", "checks_frame checks_require checks_unseen"): [
@@ -327,7 +326,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("wait_until", "if isinstance(answer, Broken):", "if isinstance(answer, Broken) and final:"),
     ],
     ("targets/aws/errors.py", "deploy_sweep::test_an_api_that_never_answers_does_not_keep_a_sweep_for_ever"): [
-        ("retry_transient", "deadline.passed or not passes", "not passes")
+        ("as_probe", "deadline.passed or not may_retry", "not may_retry")
     ],
     ("interrupts.py", "closed_terminal"): [("termination_raises", "_TERMINATING", "(signal.SIGTERM,)")],
     ("safe_signals.py", "safe_signals"): [
@@ -342,9 +341,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("WorkerGroup._find", "if resource.result() != result:", "if False:"),
         ("WorkerGroup._await_the_last", 'last.acquire("the other workers to end")', "pass"),
     ],
+    ("wait.py", "jobs"): [("pending_on", "if not when(error):", "if False:")],
     ("jobs/stopping.py", "jobs"): [
-        ("Stop._deregister", "error.is_transient", "error.status is None"),
-        ("Stop._ended", "not error.is_transient", "False"),
         ("Stop._ended", "not in ENDED", 'not in (*ENDED, "pending")'),
     ],
     ("faults/workload.py", "workload"): [
@@ -376,8 +374,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_is_expected_again", "earlier.kind in _EXPECTED_AGAIN", "False"),
     ],
     ("results/acceptances.py", "verdict"): [
-        ("Accepted.covers", "value in self.values", "True"),
-        ("Accepted.covers", "result.is_fatal or ", ""),
+        ("Matcher._matches", "if result.is_fatal:", "if False:"),
         ("Accepted.is_expired", "< today", "<= today"),
     ],
     ("baseline/comparison.py", "baseline_comparison"): [("_of_group", "differences += of_some", "pass")],
@@ -385,12 +382,12 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("renamed_units", "new.definitions[other] == definition", "True")
     ],
     ("baseline/views/network.py", "cloud_grants"): [
-        ("compare_ports", " or (is_inbound and _is_world(peer))", ""),
+        ("compare_ports", "is_inbound and _is_world(peer)", "False"),
         ("_open_for", "max(wider)", "min(wider)"),
         ("_denied", "reversed(entries)", "entries"),
     ],
     ("baseline/views/permissions.py", "cloud_grants"): [
-        ("_by_requests", "bool(lost) or is_wide", "bool(lost)"),
+        ("_by_requests", "bool(items)", "bool(lost)"),
         ("_requests", "in _contexts(statement)", "in ()", "rules find the same losses; tests/releases pins the words"),
         ("compare_roles", "{**old, **of_aws}", "old"),
         ("_name_at_aws", '":iam::aws:policy/" in arn', "arn"),
@@ -426,51 +423,65 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("provision/terraform/rendered/attributes.py", "rendered"): [
         ("Attributes._private", "word in self._public", "True")
     ],
-    ("nightly/revisions/last_configuration.py", "cli_upgrade"): [
+    ("nightly/revisions/last_good.py", "cli_upgrade"): [
         ("_without", "not is_expected", "True"),
-        ("with_last_configuration", "tagged and inputs_in(tagged.results)", "None"),
+        ("_from_git", "in_tags or ", ""),
     ],
     ("nightly/culprit/of_hunks.py", "culprit_hunks"): [("HunkSearch.run", "needs.with_needed(some)", "some")],
     ("checks/probe_tasks.py", "probe_replacements"): [("task_state", "len(failed) > 1", "False")],
     ("jobs/probes.py", "probe_jobs"): [("submit", "if containers and", "if False and")],
-    ("ec2/api/image_stand_in.py", "ec2_stand_in"): [("StandInResponses.describe_images", "not keeps_id and ", "")],
+    ("ec2/api/image_stand_in.py", "ec2_stand_in"): [("StandInResponses._looked_up", "not keeps_id and ", "")],
     ("nightly/night.py", "cli_examples"): [("Night.passed", "all(", "any(")],
-    ("nightly/rows.py", "cli_examples"): [
-        ("_of_row", "results=results, commit=commit", 'results="", commit=""'),
-        ("with_rows", "for name in names", "for name in ()"),
+    ("nightly/revisions/store.py", "cli_examples"): [
+        ("Store._of_row", "results=results, commit=commit", 'results="", commit=""')
     ],
+    ("nightly/steps.py", "cli_examples"): [("_preflight", "first.results.append", "print")],
     ("results/accepted_file.py", "cli_examples"): [("acceptances_in", "one.example == example", "True")],
     ("provision/terraform/config/dependencies.py", "terraform_copy"): [("_direct", "if module.parent:", "if False:")],
     ("provision/terraform/guards/preflight.py", "terraform_copy"): [("_real_states", "not values.embedded", "False")],
     ("onboarding/repository/var_files.py", "cli_init_inputs"): [
-        ("choose_var_files", " if not _is_ignored(file)", ""),
+        ("choose_var_files", " if not is_ignored(file)", ""),
         ("choose_var_files", "== Environment.UNKNOWN", "!= Environment.SMALL"),
     ],
-    ("nightly/revisions/baselines.py", "cli_gate"): [("find_baseline", " or _in_tags(built)", "")],
-    ("nightly/revisions/keep.py", "cli_gate"): [("locked_name", "bool(settings.ami or settings.amis)", "True")],
-    ("nightly/night.py", "cli_review"): [("Night.is_releasable", "not self.request.may_release", "False")],
-    ("nightly/review/change.py", "cli_review"): [
-        ("Review.of", "set(old.acceptances) <= set(new.acceptances)", "True"),
-        ("Review.inherited", "tuple(values)", "None"),
-        ("Review.touches", "configuration_of(example) in self.changed", "bool(self.changed)"),
+    ("nightly/revisions/last_good.py", "cli_gate"): [("_baseline", "if ami.results", "if False")],
+    ("nightly/mode.py", "cli_gate"): [("Mode._take_turn", "bool(settings.ami or settings.amis)", "True")],
+    ("nightly/night.py", "cli_review"): [("Night.is_releasable", "not self.first.request.may_release", "False")],
+    ("nightly/review/inputs.py", "cli_review"): [
+        ("Change.since", "accepted <= set(new.acceptances)", "True"),
+        ("Change.touches", "configuration_of(example_name) in self.parts", "bool(self.parts)"),
     ],
-    ("nightly/review/start.py", "cli_review"): [
-        ("_versions", " and one.fingerprint == review.of_base", ""),
-        ("_without_base", "if review.is_base_broken:", "if True:"),
-        ("inherit_from_rollout", "one.values", "None"),
-        ("delete_unneeded", "ami.ami_id not in needed", "False"),
+    ("nightly/revisions/versions.py", "cli_review"): [("tested_version", " and one.fingerprint == fingerprint", "")],
+    ("nightly/review/mode.py", "cli_review"): [
+        ("ReviewMode.attribute", ", *one.values", ""),
+        ("ReviewMode.keep", "ami.ami_id not in needed", "False"),
     ],
-    ("nightly/review/remembering.py", "cli_review"): [("remember", "!= todays_fingerprint(night)", "== {}")],
+    ("nightly/review/mode.py", "cli_review::test_a_failed_build_of_the_base_hides_no_loss"): [
+        ("ReviewMode._test_base", "review.version is None", "False"),
+        ("ReviewMode._untested_base", "[gap]", "[]"),
+    ],
+    ("nightly/review/mode.py", "cli_review::test_a_review_keeps_the_nights_files_and_a_refused_one_changes_nothing"): [
+        ("ReviewMode.begin", "may_write = False", "may_write = True"),
+    ],
+    ("nightly/review/reverts.py", "cli_review::test_reverting_what_made_the_nights_red_needs_no_acceptance"): [
+        ("only_undoes", "not edits <=", "False and"),
+    ],
+    ("nightly/verdict.py", "cli_review::test_a_branch_cannot_deselect_a_test"): [("_deselected", "in lost", "in ()")],
+    ("nightly/verdict.py", "cli_review::test_a_branch_that_repairs_its_base_needs_one_acceptance"): [
+        ("judge_example", "follows=gaps", "follows=()"),
+    ],
+    ("nightly/review/remembering.py", "cli_review"): [("is_of_working_tree", "== todays_fingerprint(night)", "!= {}")],
     ("nightly/review/merge_base.py", "cli_review"): [("merge_base", '== "true"', '== ""')],
-    ("nightly/review/reach.py", "review_inputs"): [("Reach.has", " or self.names(name)", "")],
-    ("nightly/review/tree.py", "review_inputs"): [("Repository.parts_with", "(name, *aliases)", "(name,)")],
+    ("nightly/review/rule.py", "review_inputs"): [
+        ("Rule.parts_with", "TEMPLATE in readers or ", ""),
+        ("Rule.parts_with", " or self._scripts.names(name)", ""),
+    ],
     ("nightly/session/child.py", "live_screen"): [("_has_exited", "process.wait(_POLL_SECONDS)", "process.wait()")],
     ("nightly/output/screen.py", "live_screen"): [
         ("Screen._write", "redact(text)", "text"),
         ("Screen.begin_log", "file.absolute()", "file"),
         ("LiveTests.__call__", "if self.awaits_plan:", "if False:"),
     ],
-    ("plugin/review_hooks.py", "live_screen"): [("inherited", "in entries", "in ()")],
+    ("plugin/baseline_hooks.py", "live_screen"): [("acceptances_of", "request_of(config).inherited", "{}")],
     ("scenarios/glance.py", "host_news"): [("Glance.__call__", "if compare(old, new).losses:", "if False:")],
     ("baseline/host_news.py", "host_news"): [("_reaches_hosts", "not _AROUND_HOSTS.match", "_HOSTS.match")],
     ("nightly/culprit/symptom.py", "culprit_inquiry"): [("keys_of", "one.kind in _BY_VALUE", "False")],
