@@ -80,7 +80,11 @@ def upgrade(cluster: Cluster, binary: Agent | Path, *, between: Callable[[Host],
 
 
 @cache
-def _warn_once(run_id: str, agent: AgentName, running: str, wanted: str) -> None:
+def warn_of_skipped_versions(run_id: str, agent: AgentName, running: str, wanted: str) -> None:
+    """Warn if an upgrade skips more minor versions than the guide allows, which a test may do on purpose.
+
+    The warning goes to the log, to pytest's summary and to the report, once for each cluster. Never raises.
+    """
     if not (text := _skipped_versions(agent, running, wanted)):
         return
     logger.warning("%s", text)
@@ -88,17 +92,9 @@ def _warn_once(run_id: str, agent: AgentName, running: str, wanted: str) -> None
     # It neither passes nor fails: one rehearsal cannot show that an unsupported step is safe.
     emit(CheckEvent(run_id, name, expected, f"warning: {text}", False, time.time(), 0.0, looked_at=False, why_not=text))
     try:
-        warnings.warn(text, stacklevel=3)
+        warnings.warn(text, stacklevel=2)
     except UserWarning:  # ``-W error`` must not end a rollout halfway
         warnings.showwarning(text, UserWarning, __file__, 0)
-
-
-def warn_of_skipped_versions(cluster: Cluster, agent: AgentName, running: str, wanted: str) -> None:
-    """Warn if an upgrade skips more minor versions than the guide allows, which a test may do on purpose.
-
-    The warning goes to the log, to pytest's summary and to the report, once for each cluster. Never raises.
-    """
-    _warn_once(cluster.run_id, agent, running, wanted)
 
 
 def _skipped_versions(agent: AgentName, running: str, wanted: str) -> str:

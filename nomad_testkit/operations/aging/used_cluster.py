@@ -117,7 +117,7 @@ class Aged:
         versions = _versions(cluster, agent)
         for old in set(before.versions.values()):
             for version in set(versions.values()):
-                warn_of_skipped_versions(cluster, agent, old, version)
+                warn_of_skipped_versions(cluster.run_id, agent, old, version)
         new = tuple(server for server, version in versions.items() if before.versions.get(server) != version)
         if new and before.snapshots:
             yield SnapshotLoaded(agent, new, before.snapshots)

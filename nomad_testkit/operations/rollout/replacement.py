@@ -238,7 +238,7 @@ def _warn_of_versions(cluster: Cluster, old: Host, new: Iterable[Host]) -> None:
     for host in new:
         for agent in agents_on(cluster, host):
             with suppress(AgentApiError, HostError):
-                warn_of_skipped_versions(cluster, agent, old.api(agent).version(), host.api(agent).version())
+                warn_of_skipped_versions(cluster.run_id, agent, old.api(agent).version(), host.api(agent).version())
 
 
 def _drivers(alloc: Mapping[str, Any]) -> list[str]:

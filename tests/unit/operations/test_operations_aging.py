@@ -100,7 +100,7 @@ def test_skipped_versions_are_reported_once_and_never_raise(tmp_path_factory: py
     with warnings.catch_warnings(record=True) as shown:
         warnings.simplefilter("error")
         for running in ("1.9.7", "1.8.4", "1.8.4", "1.11.3", "unknown"):
-            warn_of_skipped_versions(cluster, "nomad", running, "1.11.3")
+            warn_of_skipped_versions(cluster.run_id, "nomad", running, "1.11.3")
     stop()
     (event,), (warning,) = events, shown
     assert event.seen == f"warning: {warning.message}"
