@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, NoReturn, cast
 
@@ -129,7 +129,7 @@ def attached_cluster(settings: Settings, target: Source) -> Iterator[Cluster]:
         Cluster.from_description(run.description(), target=target, example=example),
         save=lambda changed: run.amend(changed.describe()),
     )
-    try:
+    with closing(cluster):
         try:
             for fault in require_recovered(cluster):
                 logger.warning("%s: %s", cluster.run_id, fault)
@@ -142,5 +142,3 @@ def attached_cluster(settings: Settings, target: Source) -> Iterator[Cluster]:
         record(stored_substitutions(run.folder))
         with attachment_events(cluster):
             yield cluster
-    finally:
-        cluster.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import asdict, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -64,11 +64,9 @@ def cluster(
             time_limit(
                 seconds_left(attached.expires), f"the time of {attached.run_id} is up: {attached.expires}", progress
             ),
+            closing(attached),
         ):
-            try:
-                yield attached
-            finally:
-                attached.close()
+            yield attached
 
     return workers.shared(
         f"cluster-{identity(example)}",

@@ -6,7 +6,7 @@ import re
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from itertools import count
 from typing import NamedTuple
@@ -346,10 +346,8 @@ def own_copy(cluster: Cluster) -> Iterator[Cluster]:
     own.names.update(cluster.names)
     for host in own.hosts:
         host.rename(own.names[host.instance_id])
-    try:
+    with closing(own):
         yield own
-    finally:
-        own.close()
 
 
 def parse_target(service: object, path: str, headers: Mapping[str, str]) -> tuple[str, Request]:
