@@ -29,6 +29,7 @@ from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.timelines import deployment_timeline, run_timeline
 from nomad_testkit.report.topology import by_group, host_names, titles, topology
 from nomad_testkit.report.words import format_duration, format_time, short
+from nomad_testkit.words import counted
 
 _INSTANCE = re.compile(r"\bi-[0-9a-f]{8,17}\b")
 _MOST_FILES = 120
@@ -149,14 +150,13 @@ def verdict(report: RunReport) -> Verdict:
     'No test ran'
     """
     bad, total = report.count("failed", "error"), len(report.tests) - report.count("unfinished")
-    tests = f"{total} {'test' if total == 1 else 'tests'}"
+    tests = counted(total, "test")
     if report.outcome == "interrupted":
         after = f"Interrupted after {tests}" if total else "Interrupted before the first test ended"
         return Verdict("amber", "warn", "Interrupted", after + (f", {bad} of them failed" if bad else ""))
     if report.outcome == "failed":
-        problems = len(report.problems)
-        counted = "The test failed" if total == 1 else f"{bad} of {tests} failed"
-        what = counted if bad else f"{problems} {'problem' if problems == 1 else 'problems'}"
+        failed = "The test failed" if total == 1 else f"{bad} of {tests} failed"
+        what = failed if bad else counted(len(report.problems), "problem")
         return Verdict("red", "fail", "Red", what)
     if report.outcome == "nothing" or not total:
         return Verdict("amber", "skip", "Empty", "No test ran")

@@ -27,7 +27,7 @@ from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, Outcome, 
 from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.results.result import CHECK, FAILED, Result
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, pending_if_transient, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, pending_if_transient, pending_on, wait_until
 
 LOOKUP_SECONDS = 0.5
 """Callers cache what discovery lists; one that looked up before each request would hide a missing shutdown_delay."""
@@ -275,14 +275,12 @@ class Traffic:
         except WaitTimeout as error:
             self._failures.append(f"it is unknown whether the hosts were drained: {error}")
 
+    @pending_on(*PASSING_ERRORS)
     def _find_undrained(self) -> Ok[None] | Pending:
-        try:
-            self._cluster.refresh()
-            if self._allocations is None or not self._cluster.former_hosts:
-                return Ok(None)
-            self._allocations.look()
-        except PASSING_ERRORS as error:
-            return Pending(str(error))
+        self._cluster.refresh()
+        if self._allocations is None or not self._cluster.former_hosts:
+            return Ok(None)
+        self._allocations.look()
         found = self._allocations.undrained(self._served if self._discovery else None, self._name)
         self._results.undrained = unexcused(found, self._results.steps)
         # A host may still drain itself while it shuts down.

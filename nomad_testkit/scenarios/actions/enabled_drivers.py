@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.checks.host_state import node_of
 from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
@@ -36,7 +37,7 @@ def require_enabled_drivers(cluster: Cluster, *, within: float = FINGERPRINT_SEC
         def look() -> Pending | None:
             results.clear()
             config = self_description(host, "nomad")
-            node = cluster.nomad.node(host.nomad.agent()["stats"]["client"]["node_id"])
+            node = node_of(cluster, host)
             docker = {"enabled", "active", "failed"} & set(host.run(_DOCKER_STARTS, check=False).stdout.split())
             outcomes = judge_drivers(node.get("Drivers") or {}, config, starts_docker=bool(docker))
             results.extend(Action(host, f"driver {name}", outcome) for name, outcome in outcomes)

@@ -22,8 +22,8 @@ from nomad_testkit.operations.health import server_checks
 from nomad_testkit.scenarios.actions.results import Action, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
 from nomad_testkit.scenarios.basics.supervisors import Supervised, reconnect
-from nomad_testkit.scenarios.basics.workload import LOST, RESTARTED, Workload, require_none
-from nomad_testkit.wait import Ok, Pending
+from nomad_testkit.scenarios.basics.workload import LOST, RESTARTED, Workload
+from nomad_testkit.wait import Broken, Ok, Pending, causes_in
 
 IsWaived = Callable[[str, Host], bool]
 """Whether the project accepts the finding of an audit rule on a host."""
@@ -161,14 +161,16 @@ class _Restarts:
                 workload.await_end("the drain of its client")
             return "the client drained itself"
         fates = workload.fates()
-        kinds = {cause.kind for failure in fates.values() for cause in failure.causes}
+        causes = causes_in(fates.values())
+        kinds = {cause.kind for cause in causes}
         if kinds == {RESTARTED} and self._is_waived("kill-mode", host):  # Nomad's unit may stop with Consul's
             workload.forget(list(fates))
             raise Stopped(_KILL_MODE_WAIVED)
         if LOST in kinds and self._was_too_slow(workload):
             workload.forget(list(fates))
             raise Stopped(NotLookedAt("a less busy machine: the client missed a heartbeat while it waited for a CPU"))
-        require_none(list(fates.values()))
+        if fates:
+            raise Stopped(Broken("; ".join(failure.reason for failure in fates.values()), causes))
         return "each has its process"
 
     def _was_too_slow(self, workload: Workload) -> bool:

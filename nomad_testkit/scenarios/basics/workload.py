@@ -17,7 +17,7 @@ from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import Probe, submit
 from nomad_testkit.scenarios.actions.results import Action
 from nomad_testkit.scenarios.basics import remedies
-from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
+from nomad_testkit.scenarios.basics.attempts import Attempt, until
 from nomad_testkit.scenarios.basics.probing import (
     SECOND,
     TASK,
@@ -161,10 +161,3 @@ class Workload:
         """Purge the job, and require that its processes end. Raises Stopped, AgentApiError and WaitTimeout."""
         self.job.stop()
         return self.await_end("the purge of its job", within)
-
-
-def require_none(failures: Sequence[Broken]) -> None:
-    """Raise Stopped with all of some failures."""
-    if failures:
-        causes = tuple(cause for failure in failures for cause in failure.causes)
-        raise Stopped(Broken("; ".join(failure.reason for failure in failures), causes))

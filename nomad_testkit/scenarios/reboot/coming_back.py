@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from nomad_testkit.agents.agent import AgentName, healthy_drivers
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import BatchCompleted
 from nomad_testkit.checks.host_state import (
     Unit,
@@ -23,6 +23,7 @@ from nomad_testkit.checks.host_state import (
     remedy_for_loss,
     units,
 )
+from nomad_testkit.checks.probe_tasks import drivers_of
 from nomad_testkit.checks.retries import once_started, settled
 from nomad_testkit.cluster.agent_failure import AGENT_FAILED, AgentFailure
 from nomad_testkit.cluster.agent_logs import last_errors
@@ -172,18 +173,13 @@ def not_tried(cluster: Cluster, what: str, why: str) -> None:
     emit(CheckEvent(cluster.run_id, what, what, seen, False, time.time(), 0.0, looked_at=False, why_not=why))
 
 
-def _probe_driver(node: Mapping[str, Any]) -> str:
-    """Return the driver with which a node can run a probe job; empty if it has none."""
-    return next((name for name in DRIVERS if name in healthy_drivers(node)), "")
-
-
 def _run_job(cluster: Cluster, client: Host, within: float) -> bool:
     """Run a probe job on a client, and return whether it has a driver for one. Raises CheckFailed."""
     node = once_started(lambda: node_of(cluster, client))
-    if not (driver := _probe_driver(node)) or node["SchedulingEligibility"] != "eligible":
+    if not (drivers := drivers_of(node)) or node["SchedulingEligibility"] != "eligible":
         not_tried(cluster, f"job on {client.name}", f"needs an eligible client with {' or '.join(DRIVERS)}")
         return False
-    with pinned_job(cluster, "batch", [Probe(node, driver)]) as job:
+    with pinned_job(cluster, "batch", [Probe(node, drivers[0])]) as job:
         cluster.require(BatchCompleted(job), within=within)
     return True
 
