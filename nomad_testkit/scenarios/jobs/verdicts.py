@@ -38,16 +38,13 @@ _DEFAULTS = JobOptions()
 
 
 class ProvedJobs:
-    """Jobs that were proved on a cluster; `verify` proves them again after its change.
+    """Jobs that were proved on a cluster; `verify` proves them again after its change."""
 
-    `stack` removes all that the jobs have needed, once they are stopped.
-    """
-
-    def __init__(
-        self, cluster: Cluster, change: str, settle: float, within: float, options: JobOptions, stack: ExitStack
-    ) -> None:
+    def __init__(self, cluster: Cluster, change: str, settle: float, within: float, options: JobOptions) -> None:
         self._cluster, self._change, self._settle, self._within = cluster, change, settle, within
-        self._options, self._stack = options, stack
+        self._options = options
+        self._stack = stack = ExitStack()
+        """Removes all that the jobs have needed, once they are stopped."""
         self._specifications = prerequisites.Specifications(cluster, (), stack)
         self._data = JobData(cluster, options.vault, stack)
         self._checks = OwnChecks(cluster, options.checks, stack)
@@ -64,6 +61,25 @@ class ProvedJobs:
     def ids(self) -> set[tuple[str, str]]:
         """The namespace and id of each job."""
         return {key for row in self.rows if (key := row.submission.key)}
+
+    @contextmanager
+    def running(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]] = ()) -> Iterator[ProvedJobs]:
+        """Submit the jobs for a block, and stop them on every exit."""
+        __tracebackhide__ = True
+        with self._stack:
+            try:
+                self.submit(files, present)
+                yield self
+            except BaseException as error:
+                self._cluster._lost_quorum.look()
+                if not self.is_reported:
+                    self.abandon(error)
+                try:
+                    self.stop()
+                except TestkitError as second:
+                    error.add_note(f"then a job could not be stopped: {second}")
+                raise
+            self.stop()
 
     # -- before the change
 
@@ -330,40 +346,12 @@ def _at_once(actions: Sequence[Callable[[], None]]) -> None:
         future.result()
 
 
-@contextmanager
-def _running(
-    cluster: Cluster,
-    change: str,
-    files: Sequence[JobFile],
-    present: Iterable[Mapping[str, Any]],
-    settle: float,
-    within: float,
-    options: JobOptions,
-) -> Iterator[ProvedJobs]:
-    __tracebackhide__ = True
-    with ExitStack() as stack:
-        proved = ProvedJobs(cluster, change, settle, within, options, stack)
-        try:
-            proved.submit(files, present)
-            yield proved
-        except BaseException as error:
-            cluster._lost_quorum.look()
-            if not proved.is_reported:
-                proved.abandon(error)
-            try:
-                proved.stop()
-            except TestkitError as second:
-                error.add_note(f"then a job could not be stopped: {second}")
-            raise
-        proved.stop()
-
-
 def require_working(
     cluster: Cluster, files: Sequence[JobFile], *, settle: float = SETTLE, options: JobOptions = _DEFAULTS
 ) -> None:
     """Run and prove jobs. Raises CheckFailed with each that fails, and NothingLookedAt if none could be judged."""
     __tracebackhide__ = True
-    with _running(cluster, "", files, (), settle, STARTS, options) as proved:
+    with ProvedJobs(cluster, "", settle, STARTS, options).running(files) as proved:
         proved.prove_first()
         events = proved.report()
         require_none_failed(events, "on this cluster")
@@ -388,7 +376,7 @@ def surviving(
     `change` names it, such as ``reboot``. `present` are jobs of GET /v1/jobs to judge as well. Times are in seconds.
     """
     __tracebackhide__ = True
-    with _running(cluster, change, files, present, settle, within, options) as proved:
+    with ProvedJobs(cluster, change, settle, within, options).running(files, present) as proved:
         proved.prove_first()
         proved.make_room()
         yield proved
@@ -408,7 +396,7 @@ def proving(
     """Like `surviving`, but prove the jobs in the background. Call the yielded function before changing the cluster."""
     __tracebackhide__ = True
     with (
-        _running(cluster, change, files, present, settle, within, options) as proved,
+        ProvedJobs(cluster, change, settle, within, options).running(files, present) as proved,
         ThreadPoolExecutor(1, thread_name_prefix="nomad-testkit-jobs") as thread,
     ):
 
