@@ -370,61 +370,56 @@ def prove(cluster: Cluster, proofs: Sequence[Proof], within: float, cancelled: C
         _Prover(cluster, proofs, within, cancelled, pool).run()
 
 
+@dataclass
 class _Prover:
     """Looks at several jobs in rounds. Its deadlines move whenever one of many jobs comes up."""
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        proofs: Sequence[Proof],
-        within: float,
-        cancelled: Callable[[], bool],
-        pool: ThreadPoolExecutor,
-    ) -> None:
-        self._cluster = cluster
-        self._proofs = proofs
-        self._within = within
-        self._cancelled = cancelled
-        self._pool = pool
-        self._rules = cache(lambda: CloudRules(cluster, cluster.hosts))
+    cluster: Cluster
+    proofs: Sequence[Proof]
+    within: float
+    cancelled: Callable[[], bool]
+    pool: ThreadPoolExecutor
+
+    def __post_init__(self) -> None:
+        self._rules = cache(lambda: CloudRules(self.cluster, self.cluster.hosts))
         self._next_progress = Deadline.after(PROGRESS)
         self._renew_deadlines()
 
     def run(self) -> None:
         """Return once all proofs are over."""
-        interval = max(_INTERVAL, len(self._proofs) / _LOOKS_A_SECOND)
+        interval = max(_INTERVAL, len(self.proofs) / _LOOKS_A_SECOND)
         is_over = False
         while not is_over:  # a wait has a fixed deadline, so another one follows if the end has moved
             end = self._end
             is_over = wait_until("the jobs", partial(self._probe, end), deadline=end, interval=interval)
 
     def _renew_deadlines(self) -> None:
-        self._start = Deadline.after(self._within)
+        self._start = Deadline.after(self.within)
         """For the next job to come up."""
         self._queue = Deadline.after(_QUEUE_SECONDS)
         # Jobs that take turns at settling must not prolong it for ever.
-        longest = max([LONG_RUN, *(proof.settle for proof in self._proofs)])
+        longest = max([LONG_RUN, *(proof.settle for proof in self.proofs)])
         self._end = Deadline(self._start.at + 2 * longest + GRACE + PROGRESS)
 
     def _probe(self, end_of_wait: Deadline) -> Ok[bool] | Pending:
         """Look once. Return Ok(True) if all proofs are over, and Ok(False) if only this wait is."""
-        unfinished = [proof for proof in self._proofs if not proof.done]
+        unfinished = [proof for proof in self.proofs if not proof.done]
         self._look_at(unfinished)
         now = time.monotonic()
         waiting = [proof for proof in unfinished if not proof.is_over(now, late=self._start.passed)]
-        if not waiting or self._end.passed or self._cancelled():
+        if not waiting or self._end.passed or self.cancelled():
             return Ok(True)
         if end_of_wait.passed:
             return Ok(False)
         if self._next_progress.passed:
             self._next_progress = Deadline.after(PROGRESS)
-            logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(self._proofs), _brief(waiting[0]))
+            logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(self.proofs), _brief(waiting[0]))
         return Pending("")
 
     def _look_at(self, proofs: Sequence[Proof]) -> None:
         down = [proof for proof in proofs if not proof.has_come_up]
         due = self._without_queued(proofs) if len(down) > THREADS else proofs
-        list(self._pool.map(lambda proof: proof.look(time.monotonic(), self._rules), due))
+        list(self.pool.map(lambda proof: proof.look(time.monotonic(), self._rules), due))
         risen = [proof for proof in down if proof.has_come_up]
         for proof in proofs:
             if any(other is not proof for other in risen):
@@ -436,7 +431,7 @@ class _Prover:
         """Leave out the jobs that wait for their turn, as long as others keep coming up."""
         if self._queue.passed or self._start.passed:
             return proofs
-        queued = placement.queued_jobs(self._cluster)
+        queued = placement.queued_jobs(self.cluster)
         return [proof for proof in proofs if (proof.job.namespace, proof.job.id) not in queued]
 
 
