@@ -57,6 +57,8 @@ def drain_nodes(
     cluster: Cluster, nodes: Mapping[Host, str], *, deadline: float, keep_system_jobs: bool = False
 ) -> None:
     """Drain clients, given with their node ids, at the same time; they stay ineligible. Raises WaitTimeout."""
+    if not nodes:
+        return
     spec = {"Deadline": int(deadline * _NANOSECONDS), "IgnoreSystemJobs": keep_system_jobs}
     staying, ends = ("system", "sysbatch") if keep_system_jobs else (), Deadline.after(deadline + 60)
     with draining(cluster, *nodes):

@@ -210,19 +210,17 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     """
     from nomad_testkit.plugin.needs_hooks import check_markers  # after pytest has loaded it as a plugin
 
+    used = any(topologies.uses(item, *CLUSTER_FIXTURES) for item in session.items)
     try:
         check_markers(session.items)
-    except UsageError as error:
+        if not used or session.config.option.collectonly:
+            return
+        _check_examples(usable_settings(session.config), session.items)
+    except (UsageError, PreflightError) as error:
         raise pytest.UsageError(full_message(error)) from error
-    used = any(topologies.uses(item, *CLUSTER_FIXTURES) for item in session.items)
-    if used and not session.config.option.collectonly:
-        try:
-            _check_examples(usable_settings(session.config), session.items)
-        except (UsageError, PreflightError) as error:
-            raise pytest.UsageError(full_message(error)) from error
-        # An error would be lost with the worker. The fixture joins again and shows it in the test.
-        with suppress(TestkitError):
-            join_workers(session.config)
+    # An error would be lost with the worker. The fixture joins again and shows it in the test.
+    with suppress(TestkitError):
+        join_workers(session.config)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

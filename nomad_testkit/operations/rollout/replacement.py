@@ -98,7 +98,7 @@ class Replacer:
                 # `restore_size` terminates the new hosts then, and jobs may have moved there.
                 if scaling_group(cluster, group)["DesiredCapacity"] == desired + count:
                     handover.give_up(new, UNDO_DRAIN_SECONDS)
-                    self._drain(self._nodes(new), UNDO_DRAIN_SECONDS)
+                    drain_nodes(cluster, self._nodes(new), deadline=UNDO_DRAIN_SECONDS)
 
             repairs.add("drain the new hosts", drain_surplus)
             gossip.before_termination()
@@ -133,7 +133,7 @@ class Replacer:
         jobs = running_jobs(
             self.cluster, [one["Job"] for one in leaving if one["Job"]["Type"] in ("service", "system")]
         )
-        self._drain(nodes, self.within)
+        drain_nodes(self.cluster, nodes, deadline=self.within)
         yield
         self._require(f"wait for the jobs of {host}", jobs)
 
@@ -182,10 +182,6 @@ class Replacer:
         ids = once_started(lambda: node_ids_of(self.cluster, clients)) if clients else []
         return dict(zip(clients, ids, strict=True))
 
-    def _drain(self, nodes: Mapping[Host, str], deadline: float) -> None:
-        if nodes:
-            drain_nodes(self.cluster, nodes, deadline=deadline)
-
     def _move_jobs(self, group: str, old: Sequence[Host], repairs: Repairs) -> None:
         """Drain old clients, and wait until their services run elsewhere: until then they can be taken back."""
         cluster, nodes = self.cluster, self._nodes(old)
@@ -201,7 +197,7 @@ class Replacer:
                     undo(cluster, [host], node=node)
 
             repairs.plan(f"end the drain of {host}", undo, cluster, [host], instead=unless_terminated, node=node)
-        self._drain(nodes, self.within)
+        drain_nodes(cluster, nodes, deadline=self.within)
         self._require(f"wait for the services of {', '.join(map(str, old))}", jobs)
 
     def _require(self, what: str, jobs: Sequence[AllocationsRunning]) -> None:

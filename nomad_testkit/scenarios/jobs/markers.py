@@ -161,7 +161,7 @@ class Markers:
                 path = f"{self._allocations_directory(host)}/{alloc.id}/alloc/data"
                 # Each allocation of a system job belongs to its host, and has no successor to move to.
                 yield Store(alloc, _DISK, host, path, bool(disk.get("Migrate")) and not job.everywhere)
-            for source in _host_volumes(group):
+            for source in _volumes(group, "host"):
                 # With per_alloc, the allocation's index follows the name.
                 volumes, index = node.get("HostVolumes") or {}, alloc.name[alloc.name.rfind("[") :]
                 volume = volumes.get(source + index) or volumes.get(source)
@@ -187,10 +187,6 @@ def _volumes(group: Json, kind: str) -> list[str]:
     return [one["Source"] for one in volumes if (one.get("Type") or "host") == kind and not one.get("ReadOnly")]
 
 
-def _host_volumes(group: Json) -> list[str]:
-    return _volumes(group, "host")
-
-
 def _foreign_volumes(spec: Json) -> list[str]:
     return [f"the CSI volume {source}" for group in spec["TaskGroups"] for source in _volumes(group, "csi")]
 
@@ -214,7 +210,7 @@ def _store_names(spec: Json) -> list[str]:
     for group in spec["TaskGroups"]:
         if _is_sticky(group):
             names.append(_DISK)
-        names += [f"the host volume {source}" for source in _host_volumes(group)]
+        names += [f"the host volume {source}" for source in _volumes(group, "host")]
         names += [f"the mount of {source}" for source in _mounts(group)]
     return names
 
