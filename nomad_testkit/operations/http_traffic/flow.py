@@ -137,7 +137,11 @@ class Traffic:
         if lines:
             # Without a drain, it is luck whether a request is lost.
             value = "hosts are not drained" if self.undrained else "requests are lost"
-            raise with_results(CheckFailed(seen), [Result(CHECK, "Traffic", FAILED, values=(value,))])
+            percent = max(2, round(100 * self.lost / self.sent))  # a smaller share varies too much
+            item = value if self.undrained else f"{value}: up to <{percent} +100%> in 100"
+            raise with_results(
+                CheckFailed(seen), [Result(CHECK, "Traffic", FAILED, values=(item,), sentences=(value,))]
+            )
 
     def _require_proof(self) -> None:
         __tracebackhide__ = True

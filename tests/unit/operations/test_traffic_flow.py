@@ -24,6 +24,8 @@ from nomad_testkit.operations.http_traffic import flow as traffic_flow
 from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
 from nomad_testkit.operations.http_traffic.routes import Routes
 from nomad_testkit.operations.http_traffic.senders import Outcome, Request
+from nomad_testkit.results.acceptances import accepting, inherited, utc_today
+from nomad_testkit.results.of_errors import failures_of
 
 HOW: dict[str, Any] = {"rate": 100, "timeout": SECONDS, "within": SECONDS}
 
@@ -79,6 +81,19 @@ def test_a_step_around_the_traffic_counts_and_so_does_the_state_at_the_end(clust
     ):
         Service.status = 500
     assert requests.losses[-1].step == "outer"
+
+
+def test_an_accepted_loss_covers_no_much_larger_share() -> None:
+    found = []
+    for lost in (1, 5, 200):
+        requests = Mock(lost=lost, sent=400, undrained=[], _began=0)
+        requests._results.explain.return_value = ["5xx"]
+        with pytest.raises(CheckFailed) as failure:
+            Traffic.require_no_loss(requests)
+        found += failures_of(failure.value, "test_a")
+    known = inherited({found[0].id: found[0].values})
+    assert [bool(accepting(one, known, utc_today())) for one in found] == [True, True, False]
+    assert accepting(found[0], inherited({found[0].id: ["requests are lost"]}), utc_today())  # as in release 0.7
 
 
 def test_a_sound_service_passes(cluster: Cluster, port: int) -> None:
