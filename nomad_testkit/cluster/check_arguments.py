@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-import types
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Mapping
 from functools import cache
-from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 from nomad_testkit.errors import UsageError, did_you_mean
+from nomad_testkit.settings.type_hints import UNIONS, fits
 
 _SIMPLE = {int: "an integer", str: "a string", float: "a number", bool: "a boolean"}
 
@@ -45,8 +45,10 @@ def is_bundled(check: object) -> bool:
 
 
 def _wrong_field(field: dataclasses.Field[Any], value: object, hint: Any) -> str | None:
-    if field.repr and (wrong := _wrong(value, hint)):
-        return wrong
+    if field.repr and not fits(value, hint):
+        return _mismatch(value, hint)
+    if field.repr and isinstance(value, int | float) and value < 0:
+        return f"expected {_SIMPLE[int if isinstance(value, int) else float]} of 0 or more, found {value}"
     # A check of nothing would hold in any cluster.
     if isinstance(value, str | tuple | Mapping) and not value and field.default != value:
         return "expected at least one, found it empty"
@@ -69,57 +71,21 @@ def _hints(cls: Hashable) -> Mapping[str, Any]:
         return {}
 
 
-def _wrong(value: object, hint: Any) -> str | None:
-    """Say what was expected and found, or None if the value fits. Any value fits a type that is not supported here."""
-    origin = get_origin(hint)
+def _mismatch(value: object, hint: Any) -> str:
+    """Say what was expected and found, for a value that does not fit its type."""
+    origin, inner = get_origin(hint), get_args(hint)
     if origin is Literal:
-        return _wrong_choice(value, get_args(hint))
+        meant = did_you_mean(str(value).lower(), [str(choice) for choice in inner])
+        return f"expected {' or '.join(map(repr, inner))}, found {_kind(value)}{meant}"
+    if origin in UNIONS:
+        return _mismatch(value, inner[0])
     if origin is tuple:
-        return _wrong_tuple(value, get_args(hint))
-    if origin in (Union, types.UnionType):
-        return _wrong_union(value, get_args(hint))
+        if not isinstance(value, tuple):
+            return f"expected a tuple, found {_kind(value)}"
+        return next(_mismatch(item, inner[0]) for item in value if not fits(item, inner[0]))
     if hint in _SIMPLE:
-        return _wrong_simple(value, hint)
-    if origin is None and isinstance(hint, type):
-        return _wrong_class(value, hint)
-    return None
-
-
-def _wrong_union(value: object, members: Sequence[Any]) -> str | None:
-    objections = [_wrong(value, member) for member in members]
-    if None in objections:
-        return None
-    return objections[0]
-
-
-def _wrong_class(value: object, cls: type) -> str | None:
-    if getattr(cls, "_is_protocol", False) or isinstance(value, cls):
-        return None
-    return f"expected a {cls.__name__}, found {_kind(value)}"
-
-
-def _wrong_choice(value: object, choices: Sequence[object]) -> str | None:
-    if value in choices:
-        return None
-    hint = did_you_mean(str(value).lower(), [str(choice) for choice in choices])
-    return f"expected {' or '.join(map(repr, choices))}, found {_kind(value)}{hint}"
-
-
-def _wrong_tuple(value: object, inner: Sequence[Any]) -> str | None:
-    if not isinstance(value, tuple):
-        return f"expected a tuple, found {_kind(value)}"
-    if len(inner) == 2 and inner[1] is Ellipsis:
-        return next((wrong for item in value if (wrong := _wrong(item, inner[0]))), None)
-    return None
-
-
-def _wrong_simple(value: object, hint: type) -> str | None:
-    allowed = (int, float) if hint is float else (hint,)
-    if not isinstance(value, allowed) or (isinstance(value, bool) and hint is not bool):
         return f"expected {_SIMPLE[hint]}, found {_kind(value)}"
-    if isinstance(value, int | float) and value < 0:
-        return f"expected {_SIMPLE[hint]} of 0 or more, found {value}"
-    return None
+    return f"expected a {hint.__name__}, found {_kind(value)}"
 
 
 def _kind(value: object) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import types
 import typing
 from collections.abc import Mapping
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import Any, TypeVar
 
 from nomad_testkit.errors import ExampleError, near_miss
 from nomad_testkit.settings.durations import FORMS, parse_duration
+from nomad_testkit.settings.type_hints import fits
 from nomad_testkit.words import cut_end
 
 T = TypeVar("T")
@@ -88,19 +88,11 @@ def _read(file: Path, key: str, hint: Any, value: Any) -> Any:
             raise example_error(file, key, toml_type(value), _expected(hint))
         owner = f"a table of {key.rpartition('.')[2]}"
         return tuple(read_table(file, f"{key}[{n}]", listed, item, owner=owner) for n, item in enumerate(value))
-    accepted = typing.get_args(hint) if isinstance(hint, types.UnionType) else (hint,)
-    if isinstance(value, list | tuple):
-        fits = tuple[str, ...] in accepted and all(isinstance(item, str) for item in value)
-    elif isinstance(value, dict):
-        strings = all(isinstance(item, str) for item in value.values())
-        fits = Mapping[str, Any] in accepted or (Mapping[str, str] in accepted and strings)
-    elif hint is float:
-        fits = type(value) in (int, float)
-    else:  # a boolean is no integer here
-        fits = type(value) in accepted
-    if not fits:
+    converted = tuple(value) if isinstance(value, list) else value
+    is_plain = isinstance(converted, tuple | dict) or type(converted) in _EXPECTED  # not an enum, for example
+    if not is_plain or not fits(converted, hint):
         raise example_error(file, key, toml_type(value), _expected(hint))
-    return tuple(value) if isinstance(value, list) else value
+    return converted
 
 
 def _as_duration(file: Path, key: str, hint: Any, value: Any) -> Any:

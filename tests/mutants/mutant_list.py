@@ -122,8 +122,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ],
     ("cluster/check_arguments.py", "checks_frame"): [
         ("_wrong_field", "and not value and field.default != value", "and False"),
-        ("_wrong_simple", "(isinstance(value, bool) and hint is not bool)", "False"),
     ],
+    ("settings/type_hints.py", "checks_frame"): [("fits", " and not isinstance(value, bool)", "")],
     ("checks/advertised.py", "checks_advertised"): [
         ("_wrong_addresses", "address != place.private_ip", 'address == "127.0.0.1"'),
         ("_differing", "len(values) > 1", "len(values) > 2"),
