@@ -67,12 +67,10 @@ def explained_state(
 ) -> JobState:
     """Query one server as `job_state` does, and add what only the cluster knows. Raises AgentApiError."""
     logs = logs or RecentLogs()
-    index = cache(lambda: (HostIndex(cluster.hosts), {host.instance_id: host for host in cluster.hosts}))
+    index = cache(lambda: HostIndex(cluster.hosts))
 
     def host_of(client: Client | None) -> Host | None:
-        hosts, by_id = index()
-        found = hosts.find(Listed.of(client)) if client else None
-        return by_id[found.instance_id] if found else None
+        return index().host(Listed.of(client)) if client else None
 
     def group_of(client: Client) -> str:
         return host.instance.group if (host := host_of(client)) else ""

@@ -66,11 +66,9 @@ class ServiceReachable(Check[tuple[Call, ...]]):
         known = {(one.address, one.port): one for answer in answers for one in answer.value}
         index, own = HostIndex(cluster.hosts), set(own_hosts(cluster))
         clients, servers = ([host for host in hosts if host in own] for hosts in (cluster.clients, cluster.servers))
-        by_id = {host.instance_id: host for host in cluster.hosts}
         planned: dict[Host, list[tuple[ServiceInstance, Host | None]]] = {}
         for instance in known.values():
-            found = index.find(instance.listed) or index.find(Listed(instance.node, instance.address))
-            home = by_id[found.instance_id] if found else None
+            home = index.host(instance.listed) or index.host(Listed(instance.node, instance.address))
             planned.setdefault(_caller(home, clients, servers), []).append((instance, home))
         if not planned:
             return ()

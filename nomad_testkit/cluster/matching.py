@@ -52,8 +52,9 @@ class HostIndex:
     """
 
     def __init__(self, hosts: Iterable[Host | HostRef], former: Iterable[Host | HostRef] = ()) -> None:
+        self._given = {host.instance_id: host for host in hosts}
         self._former = frozenset(map(_ref, former))
-        self._by_id = {host.instance_id: host for host in (*self._former, *map(_ref, hosts))}
+        self._by_id = {host.instance_id: host for host in (*self._former, *map(_ref, self._given.values()))}
         self._former = frozenset(host for host in self._former if self._by_id[host.instance_id] is host)
         self._by_alias: dict[str, set[HostRef]] = {}
         self._by_address: dict[str, set[HostRef]] = {}
@@ -80,6 +81,11 @@ class HostIndex:
         if agent not in self._found:
             self._found[agent] = self._find(agent)
         return self._found[agent]
+
+    def host(self, agent: Listed) -> Host | None:
+        """Return what `find` does as the running `Host` that the index was given."""
+        host = self._given.get(found.instance_id) if (found := self.find(agent)) else None
+        return None if isinstance(host, HostRef) else host
 
     def _find(self, agent: Listed) -> HostRef | None:
         by_id, by_name = self._by_alias.get(agent.id, _NONE), self._by_alias.get(agent.name, _NONE)
@@ -133,8 +139,7 @@ def _ref(host: Host | HostRef) -> HostRef:
 
 def host_of(cluster: Any, node: Row) -> Host | None:
     """Return the host of a node of Nomad or Consul."""
-    found = HostIndex(cluster.hosts).find(Listed.of(node))
-    return next((host for host in cluster.hosts if found and host.instance_id == found.instance_id), None)
+    return HostIndex(cluster.hosts).host(Listed.of(node))
 
 
 def gone_ids(cluster: Any) -> set[str]:
