@@ -129,14 +129,19 @@ def _is_enabled(unit: Mapping[str, str]) -> bool:
 
 
 def _listeners(table: str) -> dict[int, list[str]]:
-    """Read lines of /proc/net/tcp and tcp6, whose addresses are 32-bit words in the host's byte order.
+    """Read lines of /proc/net/tcp and tcp6.
 
     >>> _listeners("0: 0100007F:2134 00000000:0000 0A 0")
     {8500: ['127.0.0.1']}
     """
     listeners: dict[int, list[str]] = {}
     for digits, port in re.findall(r"^\s*\d+: ([0-9A-F]{8,32}):([0-9A-F]{4}) \S+ 0A ", table, re.MULTILINE):
-        packed = b"".join(bytes.fromhex(digits[at : at + 8])[::-1] for at in range(0, len(digits), 8))
-        address = ipaddress.ip_address(packed)
-        listeners.setdefault(int(port, 16), []).append(str(getattr(address, "ipv4_mapped", None) or address))
+        listeners.setdefault(int(port, 16), []).append(str(kernel_address(digits)))
     return listeners
+
+
+def kernel_address(digits: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    """Read an address as the kernel prints it: in words of 32 bits, little-endian on x86 and ARM."""
+    packed = b"".join(bytes.fromhex(digits[at : at + 8])[::-1] for at in range(0, len(digits), 8))
+    address = ipaddress.ip_address(packed)
+    return getattr(address, "ipv4_mapped", None) or address

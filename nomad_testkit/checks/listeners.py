@@ -5,9 +5,10 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.installation import kernel_address
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.errors import AgentApiError, HostError
@@ -78,17 +79,10 @@ def network_mistakes(group: Json) -> Iterator[str]:
 
 def on_loopback_only(ports: list[Port], table: str) -> Iterator[str]:
     """Describe the ports that only loopback addresses serve; `table` has local addresses as in /proc/net/tcp."""
-    listening = [(_address(line.partition(":")[0]), int(line.partition(":")[2], 16)) for line in table.split()]
+    listening = [(kernel_address(line.partition(":")[0]), int(line.partition(":")[2], 16)) for line in table.split()]
     for port in ports:
         number = port.to or port.number
         addresses = [address for address, its in listening if its == number]
         meant = not port.to and ip_address(port.address).is_loopback
         if addresses and not meant and all(address.is_loopback for address in addresses):
             yield f"its task listens for the port {port.label} only on {addresses[0]}:{number}; bind it to 0.0.0.0"
-
-
-def _address(digits: str) -> IPv4Address | IPv6Address:
-    """Read an address as the kernel prints it: in words of 32 bits, little-endian on x86 and ARM."""
-    words = (int(digits[at : at + 8], 16).to_bytes(4, "little") for at in range(0, len(digits), 8))
-    address = ip_address(b"".join(words))
-    return getattr(address, "ipv4_mapped", None) or address
