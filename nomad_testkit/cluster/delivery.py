@@ -6,10 +6,11 @@ Secrets in user data would be readable with DescribeInstanceAttribute, and on th
 from __future__ import annotations
 
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.secrets import RunSecrets, archive
+from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import SECRETS_FOLDER as FOLDER
+from nomad_testkit.files.archives import archive
 from nomad_testkit.wait import Deadline, Ok, pending_on, wait_until
 
 SECONDS = 120.0

@@ -6,12 +6,9 @@ The CA's key is never stored: once the deploying process has ended, nobody can i
 from __future__ import annotations
 
 import base64
-import io
 import json
 import secrets
-import tarfile
 import uuid
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -226,15 +223,3 @@ class RunSecrets:
 def new_gossip_key() -> Secret:
     """Generate a key for Serf's encryption, as `consul keygen` does."""
     return Secret(base64.b64encode(secrets.token_bytes(_GOSSIP_KEY_BYTES)).decode())
-
-
-def archive(files: Mapping[str, str]) -> bytes:
-    """Pack files into a tar archive, each readable by its owner alone."""
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w") as tar:
-        for name, text in files.items():
-            content = text.encode()
-            entry = tarfile.TarInfo(name)
-            entry.size, entry.mode = len(content), 0o600
-            tar.addfile(entry, io.BytesIO(content))
-    return packed.getvalue()

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import gzip
 import hashlib
-import io
 import json
 import struct
-import tarfile
-from collections.abc import Mapping
 from importlib import resources
 from ipaddress import IPv4Address
+
+from nomad_testkit.files.archives import archive
 
 PORT = 8080
 """The port of the HTTP server inside its container."""
@@ -42,7 +41,7 @@ def program(kind: str, message: str, architecture: str, *, ip: str = _ANY, port:
 
 def image(name: str, kind: str, message: str, architecture: str) -> bytes:
     """Return the image of a probe, named ``repository:tag``, as `docker load` reads it."""
-    layer = _tar({"probe": program(kind, message, architecture)})
+    layer = archive({"probe": program(kind, message, architecture)}, 0o755)
     config = {
         "architecture": architecture,
         "os": "linux",
@@ -51,14 +50,4 @@ def image(name: str, kind: str, message: str, architecture: str) -> bytes:
     }
     manifest = [{"Config": "config.json", "RepoTags": [name], "Layers": ["layer.tar"]}]
     files = {"manifest.json": json.dumps(manifest).encode(), "config.json": json.dumps(config).encode()}
-    return gzip.compress(_tar({**files, "layer.tar": layer}), mtime=0)
-
-
-def _tar(files: Mapping[str, bytes]) -> bytes:
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as archive:
-        for name, content in files.items():
-            member = tarfile.TarInfo(name)
-            member.size, member.mode = len(content), 0o755
-            archive.addfile(member, io.BytesIO(content))
-    return buffer.getvalue()
+    return gzip.compress(archive({**files, "layer.tar": layer}, 0o755), mtime=0)

@@ -9,10 +9,11 @@ import pytest
 from cryptography import x509
 
 from nomad_testkit import plugin
-from nomad_testkit.cluster.secrets import RunSecrets, Secret, archive, new_gossip_key
+from nomad_testkit.cluster.secrets import RunSecrets, Secret, new_gossip_key
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.examples.security import Security
+from nomad_testkit.files.archives import archive
 from nomad_testkit.redaction import hide_known
 from nomad_testkit.targets.network import Instance
 
