@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import ClassVar
 
@@ -12,7 +11,7 @@ from nomad_testkit.agents.agent import AgentName, serf_status
 from nomad_testkit.checks.job_state import JobState
 from nomad_testkit.checks.per_agent import agents_of, servers_of
 from nomad_testkit.checks.scheduling import JobCheck, JobView, judge_running, on_hosts
-from nomad_testkit.cluster.check import UNNAMED, Answer, Check, ClusterView, HostRef, Unanswered, Verdict, ask_every
+from nomad_testkit.cluster.check import UNNAMED, Answer, Check, ClusterView, Unanswered, Verdict, ask_every
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError
@@ -103,10 +102,9 @@ class RefusesWrites(Check[tuple[Answer[Attempt], ...]]):
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[Attempt], ...]:
         """Write to each of them, and ask it for its leader."""
-        with ThreadPoolExecutor(len(self.minority)) as pool:
-            return tuple(pool.map(self._try, self.minority))
+        return ask_every(self.minority, self._try)
 
-    def _try(self, host: Host) -> Answer[Attempt]:
+    def _try(self, host: Host) -> Attempt:
         try:
             if self.agent == "consul":
                 done = host.consul.put_key(WRITTEN_BY_A_MINORITY, host.instance_id)
@@ -118,8 +116,8 @@ class RefusesWrites(Check[tuple[Answer[Attempt], ...]]):
             except AgentApiError as error:
                 # A Consul server forwards the question to the leader, and answers with an error without one.
                 leader = "" if error.status is not None else str(error)
-            return Answer(HostRef.of(host), Attempt(False, leader, str(refusal)))
-        return Answer(HostRef.of(host), Attempt(done))
+            return Attempt(False, leader, str(refusal))
+        return Attempt(done)
 
     def judge(self, observed: tuple[Answer[Attempt], ...]) -> Verdict:
         if done := [str(answer.host) for answer in observed if answer.value.acknowledged]:
