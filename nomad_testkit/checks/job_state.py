@@ -28,6 +28,7 @@ from nomad_testkit.jobs.demands import (
     constraints_of,
     driver_fault,
     job_to_plan,
+    planned_failure,
     unavailable,
     unmet,
 )
@@ -339,7 +340,7 @@ def _selected(nomad: NomadClient, job: Json, group: Json, clients: Sequence[Clie
     def meeting(some: Sequence[Client]) -> list[Client]:
         # The scheduler applies a job's constraints before it looks for the driver, which no client has.
         probe = job_to_plan(job, group, [], "none") | {"Type": "batch", "Constraints": [_on(some), *own]}
-        filters = _metric(nomad, probe).get("ConstraintFiltered") or {}
+        filters = planned_failure(nomad, probe).get("ConstraintFiltered") or {}
         count = filters.get(BY_DRIVERS, 0) + filters.get(BY_CLASS, 0)
         if not count or count >= len(some):
             return list(some) if count else []
@@ -359,7 +360,7 @@ def _planned(nomad: NomadClient, job: Json, group: Json, client: Client, *, has_
     probe = job | {"ID": name, "Name": name, "Type": "batch", "Update": None, "TaskGroups": [alone]}
     probe |= {"Constraints": [pin, *(job.get("Constraints") or ())], "ParameterizedJob": None, "Dispatched": False}
     try:
-        metric = _metric(nomad, probe)
+        metric = planned_failure(nomad, probe)
     except AgentApiError as error:
         return f"the scheduler does not tell why ({error.message.strip()})", False
     if not metric:
@@ -370,8 +371,3 @@ def _planned(nomad: NomadClient, job: Json, group: Json, client: Client, *, has_
     lacks = any(key == BY_NETWORK or key.startswith(_IMPLICIT) for key in filters)
     why = "; ".join(reasons_of(failure, Needs.parse(job, group), [client]))
     return why, failure.exhausted or (lacks and has_peer)
-
-
-def _metric(nomad: NomadClient, probe: Json) -> Mapping[str, Any]:
-    """Return why the one group of a job would not be placed; empty if it would."""
-    return next(iter((nomad.plan(probe).get("FailedTGAllocs") or {}).values()), {})

@@ -123,7 +123,7 @@ def unmet(nomad: NomadClient, job: Json, group: Json, clients: Sequence[Client])
         texts = {
             constraint_text(constraint): None
             for constraint in every
-            if _filters(nomad, job_to_plan(job, group, [constraint], driver))
+            if planned_failure(nomad, job_to_plan(job, group, [constraint], driver)).get("ConstraintFiltered")
         }
     except AgentApiError:
         return tuple(drivers)
@@ -139,6 +139,6 @@ def job_to_plan(job: Json, group: Json, constraints: list[Json], driver: str) ->
     return {**bare, "ID": name, "Name": name, "TaskGroups": [only]}
 
 
-def _filters(nomad: NomadClient, probe: Json) -> bool:
-    failed = nomad.plan(probe).get("FailedTGAllocs") or {}
-    return any(metric.get("ConstraintFiltered") for metric in failed.values())
+def planned_failure(nomad: NomadClient, probe: Json) -> Mapping[str, Any]:
+    """Return why the one group of a job would not be placed; empty if it would."""
+    return next(iter((nomad.plan(probe).get("FailedTGAllocs") or {}).values()), {})
