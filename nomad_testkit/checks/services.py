@@ -51,11 +51,6 @@ def _is_known(answers: tuple[Answer[tuple[ServiceInstance, ...]], ...]) -> bool:
     return any(answer.value for answer in answers)
 
 
-def _dns_of(cluster: ClusterView, server: Host) -> ConsulDns:
-    dns = ConsulDns.of(server, may_log_in=server.has_ssh and server in own_hosts(cluster))
-    return replace(dns, shared=is_shared(cluster))
-
-
 def _instances(host: Host, service: str) -> tuple[ServiceInstance, ...]:
     """Return the instances that one server knows, each with the checks that its client reports as failing."""
     entries = list(nomad_registrations(host.nomad, service, stale="true"))
@@ -185,7 +180,7 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
         return tuple(Answer(answer.host, _listed(answer.value)) for answer in native)
 
     def _resolve_on(self, cluster: ClusterView, hosts: Sequence[Host]) -> tuple[Answer[DnsView], ...]:
-        return ask_every(hosts, lambda host: _resolve(_dns_of(cluster, host), self.service))
+        return ask_every(hosts, lambda host: _resolve(ConsulDns.of(cluster, host), self.service))
 
     def judge(self, observed: tuple[Answer[DnsView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
@@ -222,7 +217,7 @@ class GoneView:
 def _leftovers(cluster: ClusterView, host: Host, service: str) -> GoneView:
     known = service_instances(host.consul.health(service, stale=True)), service in host.consul.services(stale=True)
     with suppress(NeedsAccess):
-        dns = _dns_of(cluster, host)
+        dns = ConsulDns.of(cluster, host)
         return GoneView(*known, dns.ask(service).code, dns.domain)
     return GoneView(*known, "")
 
@@ -280,13 +275,14 @@ class ConsulDns:
     """Whether ACLs hide services from DNS unless a token of the agent may read them."""
 
     @classmethod
-    def of(cls, host: Host, *, may_log_in: bool) -> Self:
+    def of(cls, cluster: ClusterView, host: Host) -> Self:
         """Read the agent's configuration; one that does not show it has the defaults. Raises NeedsAccess."""
+        may_log_in = host.has_ssh and host in own_hosts(cluster)
         config = {}
         with suppress(AgentApiError):
             config = host.consul.agent()["DebugConfig"]
         if "DNSAddrs" not in config:
-            return cls(host, may_log_in)
+            return cls(host, may_log_in, shared=is_shared(cluster))
         if not (urls := [urlsplit(url) for url in config["DNSAddrs"] or ()]):
             raise NeedsAccess(str(host), f"{_NEEDS}, which is disabled")
         addresses = [str(url.hostname) for url in urls]
@@ -295,7 +291,7 @@ class ConsulDns:
         policy = (config.get("ACLResolverSettings") or config).get("ACLDefaultPolicy")
         denies = bool(config.get("ACLsEnabled")) and policy == "deny"
         address, port = _ANY.get(addresses[0], addresses[0]), int(urls[0].port or 0)
-        return cls(host, may_log_in, address, port, domain, direct, needs_token=denies)
+        return cls(host, may_log_in, address, port, domain, direct, shared=is_shared(cluster), needs_token=denies)
 
     def name(self, service: str) -> str:
         """Return the name of a service."""

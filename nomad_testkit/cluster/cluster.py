@@ -463,20 +463,24 @@ class Cluster(OldCluster):
         secrets = RunSecrets.load(Path(path)) if (path := description.get("secrets_path")) else None
         agents, users = description.get("agents", {}), description.get("ssh_users", {})
         roles = Roles(**{role: tuple(groups) for role, groups in description["roles"].items()})
+
+        def host(address: str, ssh_port: int, **facts: Any) -> Host:
+            instance = Instance(**facts)
+            return Host(
+                instance,
+                address=address,
+                ssh_user=users.get(instance.image_id, ssh_user),
+                key_path=key_path,
+                ssh_port=ssh_port,
+                secrets=secrets,
+                access=target.access(instance),
+                agents=map(Agent.from_description, agents.get(instance.instance_id, ())),
+            )
+
         return cls(
             run_id=description["run_id"],
             target=target,
-            hosts=[
-                _host(
-                    target,
-                    agents,
-                    ssh_user=users.get(facts["image_id"], ssh_user),
-                    key_path=key_path,
-                    secrets=secrets,
-                    **facts,
-                )
-                for facts in description["hosts"]
-            ],
+            hosts=[host(**facts) for facts in description["hosts"]],
             roles=roles,
             ssh_user=ssh_user,
             key_path=key_path,
@@ -494,10 +498,3 @@ class Cluster(OldCluster):
         """Close the connections to the hosts; nothing is destroyed."""
         for host in self.hosts:
             host.close()
-
-
-def _host(target: Source, agents: Mapping[str, Any], *, address: str, **facts: Any) -> Host:
-    how = {name: facts.pop(name) for name in ("ssh_port", "ssh_user", "key_path", "secrets")}
-    instance = Instance(**facts)
-    known = map(Agent.from_description, agents.get(instance.instance_id, ()))
-    return Host(instance, address=address, access=target.access(instance), agents=known, **how)

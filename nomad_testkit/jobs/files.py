@@ -8,7 +8,7 @@ import json
 import re
 import sysconfig
 import traceback
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -297,9 +297,9 @@ def variables_of(
     texts = {name: _text(name, value, declared) for name, value in from_environment.items() if name in declared}
     for file in files:
         assigned = assignments(file)
-        _refuse_unknown(f"{file} for {source.label}", assigned, declared)
+        refuse_unknown(f"{file} for {source.label}", assigned, declared)
         texts |= assigned
-    _refuse_unknown(source.label, variables, declared)
+    refuse_unknown(source.label, variables, declared)
     texts |= {name: _text(name, value, declared) for name, value in variables.items()}
     return "".join(f"{name} = {text}\n" for name, text in texts.items())
 
@@ -363,15 +363,11 @@ def _plainly_declares(text: str, variables: Mapping[str, Any]) -> bool:
 
 def declared_variables(source: JobSource) -> list[str]:
     """List the variables that a job declares."""
-    return list(names_in(source.text, "variable"))
+    return list(dict.fromkeys(names_in(source.text, "variable")))
 
 
-def refuse_unknown(source: JobSource, names: Iterable[str]) -> None:
+def refuse_unknown(label: str, names: Iterable[str], declared: Collection[str]) -> None:
     """Raise UsageError for names that a job does not declare as variables, with the nearest ones."""
-    _refuse_unknown(source.label, names, dict.fromkeys(declared_variables(source), True))
-
-
-def _refuse_unknown(label: str, names: Iterable[str], declared: Mapping[str, bool]) -> None:
     # Nomad's parser ignores variables that the job does not declare.
     unknown = sorted(set(names) - set(declared))
     if unknown:

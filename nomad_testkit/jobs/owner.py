@@ -6,11 +6,6 @@ import os
 import socket
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    pass
-
 
 OWNER = "nomad_testkit_owner"
 """The key in a job's meta block."""

@@ -19,6 +19,7 @@ from nomad_testkit.jobs.files import (
     Json,
     Text,
     canonical,
+    declared_variables,
     explain_files,
     inline_files,
     literal,
@@ -118,7 +119,7 @@ def convert(program: Path, source: JobSource, variables: Mapping[str, Any], var_
             beside = _run([*command, "-"], source, source.folder)
             ended = beside if beside.returncode == 0 else ended
     if ended.returncode != 0:
-        refuse_unknown(source, variables)
+        refuse_unknown(source.label, variables, declared_variables(source))
         raise _unparsable(source, ended.stderr.strip())
     return canonical(source.label, json.loads(ended.stdout)["Job"])
 
