@@ -5,10 +5,8 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import CHECKS
 from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.cluster.check import Check, NotLookedAt, Verdict, brief, is_shared, needs_of, seen_in, verdicts
@@ -56,16 +54,8 @@ class Judged:
 
 def all_checks(cluster: Cluster) -> Sequence[str]:
     """List the checks that a cluster has to pass."""
-    return [*_passable(cluster), *(_OF_CONNECTED if is_shared(cluster) else ())]
-
-
-def checks_for(agents: Sequence[AgentName]) -> list[str]:
-    """List the checks that a deployed cluster with only these agents has to pass."""
-    return _passable(SimpleNamespace(agents=agents))
-
-
-def _passable(cluster: object) -> list[str]:
-    return [name for name, make in CHECKS.items() if not unmet(cluster, *needs_of(make(AgentCounts(1, 1, 1))))]
+    passable = [name for name, make in CHECKS.items() if not unmet(cluster, *needs_of(make(AgentCounts(1, 1, 1))))]
+    return [*passable, *(_OF_CONNECTED if is_shared(cluster) else ())]
 
 
 def look(cluster: Cluster, names: Sequence[str]) -> list[Judged]:

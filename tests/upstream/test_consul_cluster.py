@@ -11,7 +11,7 @@ import pytest
 
 from nomad_testkit import Example
 from nomad_testkit.checks import ConsulAgents, Leader, RaftPeers
-from nomad_testkit.checks.diagnosis import checks_for
+from nomad_testkit.checks.diagnosis import all_checks
 from nomad_testkit.cli.check import wait_for_checks
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.onboarding.scaffolding import scaffold
@@ -64,7 +64,7 @@ def test_a_cluster_without_nomad(secure: bool, nomad_settings: Settings, nomad_t
     with deployed(settings, sized, target=nomad_target, progress=print) as cluster:
         assert (len(cluster.servers), len(cluster.clients)) == (3, 1)
         cluster.require(Leader(), RaftPeers(3), ConsulAgents())
-        judged = wait_for_checks(cluster, checks_for(("consul",)), 60)
+        judged = wait_for_checks(cluster, all_checks(cluster), 60)
         assert [(one.name, one.seen) for one in judged if one.word != "ok"] == []
         if secure:
             groups = nomad_target.client("autoscaling").describe_auto_scaling_groups()["AutoScalingGroups"]

@@ -16,7 +16,7 @@ from verdicts import Scripted
 from nomad_testkit.agents.clients.session import AgentSession
 from nomad_testkit.checks import CHECKS
 from nomad_testkit.checks.allocations import ParsedAllocation
-from nomad_testkit.checks.diagnosis import Judged, checks_for, in_order
+from nomad_testkit.checks.diagnosis import Judged, all_checks, in_order
 from nomad_testkit.checks.scheduling import JobState
 from nomad_testkit.cli import events, job, logs, shell, ui
 from nomad_testkit.cli import reach as reach_verb
@@ -61,7 +61,8 @@ def test_init_writes_a_folder_whose_parts_fit(example: str, ci: str, place: str,
     if example == "consul-cluster":
         assert made.sizes.consul_servers == 1
         used = re.search(r"checks import (.*)", test.read_text())
-        fit = {type(CHECKS[name](made.sizes)).__name__ for name in checks_for(("consul",))}
+        only_consul: Any = SimpleNamespace(agents=("consul",))
+        fit = {type(CHECKS[name](made.sizes)).__name__ for name in all_checks(only_consul)}
         assert used is not None
         assert set(used[1].split(", ")) <= fit
         assert "submitted" not in test.read_text()
