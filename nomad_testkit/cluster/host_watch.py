@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,7 +19,6 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import Cause, HostError, TestkitError, stable
 from nomad_testkit.files.scripts import script, with_functions, with_variables
 from nomad_testkit.redaction import redact
-from nomad_testkit.ssh import SshConnection
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in
 
 USER_DATA_UNIT = "cloud-final.service"
@@ -229,19 +227,14 @@ def _not_let_in(host: Host) -> Broken:
     return Broken(reason, _cause("login-refused", host))
 
 
-def answers(address: str, port: int = 22, route: SshConnection | None = None) -> Ok[bool] | Pending:
-    """Whether sshd answers, which it does with a banner; with `route`, on the way of that connection."""
+def sshd_answers(host: Host) -> Ok[bool] | Pending:
+    """Whether a host's sshd answers on the route of its login, which it does with a banner."""
     try:
-        with route.open_socket(2) if route else socket.create_connection((address, port), timeout=2) as connection:
+        with host.ssh.open_socket(2) as connection:
             connection.settimeout(2)
             return Ok(True) if connection.recv(4) == b"SSH-" else Pending("it sends no banner")
     except OSError as error:
         return Pending(str(error))
-
-
-def sshd_answers(host: Host) -> Ok[bool] | Pending:
-    """Whether a host's sshd answers on the route of its login."""
-    return answers(host.address, host.ssh.port, host.ssh)
 
 
 def explain(host: Host) -> Broken:
