@@ -28,8 +28,9 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.files import Text
-from nomad_testkit.jobs.job import Job, note_failed_tasks, parse
+from nomad_testkit.jobs.job import Job, parse
 from nomad_testkit.jobs.owner import SUBMITTED
+from nomad_testkit.jobs.task_output import note_failed_tasks
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 

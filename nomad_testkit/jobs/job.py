@@ -23,7 +23,7 @@ from nomad_testkit.jobs.owner import OWNER, SUBMITTED, Owner
 from nomad_testkit.jobs.parsing import parse as parse
 from nomad_testkit.jobs.services import services_of
 from nomad_testkit.jobs.stopping import SUBMISSION, Stop, submission_of
-from nomad_testkit.jobs.task_output import TaskOutput, failed_outputs, note_outputs
+from nomad_testkit.jobs.task_output import note_failed_tasks
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
@@ -306,16 +306,6 @@ def submitted(
         raise
     else:
         job.stop(within=stop_within)
-
-
-def note_failed_tasks(error: BaseException, job: Job) -> None:
-    """Add the output of the failed tasks of a job and its children to an error; never raise."""
-
-    def read() -> list[TaskOutput]:
-        ids = [job.id, *(child["ID"] for child in (job.children() if job.launches else ()))]
-        return failed_outputs(job.nomad, [alloc for job_id in ids for alloc in job.nomad.job_allocations(job_id)])
-
-    note_outputs(error, job.id, read)
 
 
 def _register_new(job: Job) -> None:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError, TestkitError, headline, notes_of
+from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:
@@ -90,15 +91,16 @@ def read_output(nomad: NomadClient, alloc: Mapping[str, Any], task: str) -> Task
     return None
 
 
-def note_outputs(error: BaseException, job_id: str, read: Callable[[], Sequence[TaskOutput]]) -> None:
-    """Add the output of a job's failed tasks to an error, as notes and for `outputs_of`; never raise."""
+def note_failed_tasks(error: BaseException, job: BaseJob) -> None:
+    """Add what the failed tasks of a job and its children wrote to an error, also for `outputs_of`; never raise."""
     try:
-        outputs = read()
+        ids = [job.id, *(child["ID"] for child in (job.children() if job.launches else ()))]
+        outputs = failed_outputs(job.nomad, [alloc for job_id in ids for alloc in job.nomad.job_allocations(job_id)])
     except Exception as second:  # it must not hide the failure that it explains
-        logger.debug("the output of %s cannot be read: %s", job_id, second)
+        logger.debug("the output of %s cannot be read: %s", job.id, second)
         return
     cause = headline(error)
-    if outputs and isinstance(error, TestkitError) and job_id in cause and outputs[0].summary not in cause:
+    if outputs and isinstance(error, TestkitError) and job.id in cause and outputs[0].summary not in cause:
         error.cause = f"{cause}; its task {outputs[0].task} wrote: {outputs[0].cause}"
     for note in map(str, outputs):
         if note not in notes_of(error):
@@ -107,5 +109,5 @@ def note_outputs(error: BaseException, job_id: str, read: Callable[[], Sequence[
 
 
 def outputs_of(error: BaseException) -> Sequence[TaskOutput]:
-    """Return the outputs that `note_outputs` has added to an error."""
+    """Return the outputs that `note_failed_tasks` has added to an error."""
     return getattr(error, _ATTRIBUTE, ())
