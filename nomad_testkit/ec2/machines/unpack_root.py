@@ -254,6 +254,6 @@ def _remove_in(folder: Path, whiteout: PurePosixPath) -> None:
     # The parent may be a link that leads out of the root. The layer then hides the file under its real name too.
     if not parent.is_dir() or not parent.resolve().is_relative_to(folder.resolve()):
         return
-    hidden = parent / whiteout.name.removeprefix(_WHITEOUT)
-    for path in list(parent.iterdir()) if whiteout.name == _OPAQUE else [hidden]:
-        remove_path(path)
+    for path in list(parent.iterdir()):  # by its entries, since a whiteout may also spell ".."
+        if whiteout.name in (_OPAQUE, _WHITEOUT + path.name):
+            remove_path(path)
