@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from nomad_testkit.cli.down import destroy_run
-from nomad_testkit.cli.group import FAILED, answer, columns, completing, json_option, main, progress, say
+from nomad_testkit.cli.group import answer, columns, completing, fail_if, json_option, main, progress, say
 from nomad_testkit.cli.lookup import opened_target
 from nomad_testkit.cli.options import Duration, SettingValue, not_empty, repository_files, settings_of, settings_options
 from nomad_testkit.cli.up import left_up
@@ -219,7 +219,7 @@ def bisect(
     request = Request(suites=suites, settings=given, pytest_options=pytest_options, culprit_seconds=time_limit)
     found = bisect_amis(request, old, new, say)
     answer(found.describe(), "\n".join(found.lines()), as_json=as_json)
-    click.get_current_context().exit(0 if found.culprits else FAILED)
+    fail_if(not found.culprits)
 
 
 @ami.command(short_help="Delete an AMI.")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say
+from nomad_testkit.cli.group import answer, columns, fail_if, json_option, main, say
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.files.formats import numbered
 from nomad_testkit.substitutions import closing_lines, collected, record
@@ -27,8 +27,7 @@ _INDENT = " " * 9
 @click.option("--strict", is_flag=True, help="Treat warnings as errors. Environment: NOMAD_TESTKIT_AUDIT_STRICT.")
 @click.option("--list", "as_list", is_flag=True, help="List the rules without running them.")
 @json_option
-@click.pass_context
-def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_json: bool) -> None:
+def audit(name: str | None, strict: bool, as_list: bool, as_json: bool) -> None:
     """Find security holes, and defects that will show after a restart, a lost host or a few weeks.
 
     The audit is read-only. An error is a proven defect; a warning may be intentional, or says what was not confirmed.
@@ -65,8 +64,7 @@ def audit(ctx: click.Context, name: str | None, strict: bool, as_list: bool, as_
     head = click.style(_summary(result, len(rules)), fg="green" if holds else "red", bold=True)
     text = "\n".join([head, *_lines(result, {one.id: one.reason for one in rules}), *closing_lines(substituted)])
     answer(numbered(facts), text, as_json=as_json)
-    if not holds:
-        ctx.exit(FAILED)
+    fail_if(not holds)
 
 
 def _list(rules: Sequence[Rule], *, as_json: bool) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from nomad_testkit.cli.group import FAILED, answer, completing, json_option, main, say, visible_width
+from nomad_testkit.cli.group import answer, completing, fail_if, json_option, main, say, visible_width
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.cli.options import Duration
 from nomad_testkit.cli.watching import show, watch_option
@@ -56,9 +56,7 @@ def _every_name() -> Sequence[str]:
 @click.option("--list", "as_list", is_flag=True, help="List the checks without running them.")
 @watch_option
 @json_option
-@click.pass_context
 def check(
-    ctx: click.Context,
     checks: Sequence[str],
     name: str | None,
     within: float,
@@ -87,8 +85,8 @@ def check(
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
         names = _chosen(checks, cluster, earlier)
-        if show(lambda: _look(run, cluster, names, 0.0 if watch else within, earlier, as_json=as_json), watch=watch):
-            ctx.exit(FAILED)
+        patience = 0.0 if watch else within
+        fail_if(show(lambda: _look(run, cluster, names, patience, earlier, as_json=as_json), watch=watch))
 
 
 def _read_earlier(path: Path, names: Sequence[str]) -> EarlierResults:

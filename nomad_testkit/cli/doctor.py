@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from nomad_testkit import setup
-from nomad_testkit.cli.group import FAILED, answer, json_option, main, say, with_own_options
+from nomad_testkit.cli.group import answer, fail_if, json_option, main, say, with_own_options
 from nomad_testkit.cli.options import repository_files, settings_of, settings_options
 from nomad_testkit.errors import FOUND, LATER, MISSING, PreflightError, Requirement
 from nomad_testkit.files.disk_space import writable_folder
@@ -51,8 +51,7 @@ def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: 
     fixes = "`nomad-testkit doctor --fix` installs what it can"
     lines += [*([""] if lines else []), f"{len(missing)} missing; {fixes}" if missing else "everything needed is there"]
     answer({"ready": not missing, "findings": list(map(_described, needs))}, "\n".join(lines), as_json=as_json)
-    if missing:
-        click.get_current_context().exit(FAILED)
+    fail_if(bool(missing))
 
 
 def _described(one: Requirement) -> dict[str, Any]:

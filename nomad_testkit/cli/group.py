@@ -143,6 +143,12 @@ def answer(facts: object, text: str, *, as_json: bool) -> None:
         click.echo(text)
 
 
+def fail_if(has_failed: bool) -> None:
+    """Exit with the code for a failure that the command has already printed."""
+    if has_failed:
+        raise click.exceptions.Exit(FAILED)
+
+
 def columns(rows: Sequence[Sequence[str]], *, indent: str = "") -> str:
     """Align rows of text in columns.
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.cli.group import FAILED, answer, columns, json_option, main, say, say_json
+from nomad_testkit.cli.group import answer, columns, fail_if, json_option, main, say, say_json
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.cli.options import Duration, Whole, say_ignored
 from nomad_testkit.cluster.groups import with_names
@@ -163,8 +163,7 @@ def _complete(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
 @name_option
 @namespace_option
 @json_option
-@click.pass_context
-def status(ctx: click.Context, job_id: str | None, name: str | None, namespace: str | None, as_json: bool) -> None:
+def status(job_id: str | None, name: str | None, namespace: str | None, as_json: bool) -> None:
     """List the jobs, or the allocations of JOB with their nodes and last task events.
 
     The exit code is 1 if an allocation of JOB cannot be placed or does not run.
@@ -191,8 +190,7 @@ def status(ctx: click.Context, job_id: str | None, name: str | None, namespace: 
             *(f"  not placed: {with_names(reason, cluster.names)}" for reason in blocked),
         ]
         answer(facts, "\n".join(text), as_json=as_json)
-    if down or blocked:
-        ctx.exit(FAILED)
+    fail_if(bool(down or blocked))
 
 
 @job.command(short_help="Show the output of a job's tasks.")

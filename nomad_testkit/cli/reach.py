@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from nomad_testkit.cli.group import FAILED, answer, json_option, main
+from nomad_testkit.cli.group import answer, fail_if, json_option, main
 from nomad_testkit.cli.lookup import (
     chosen_host,
     chosen_run,
@@ -50,8 +50,7 @@ class Finding:
 @click.argument("to", metavar="TO:PORT[/udp]", shell_complete=complete_hosts)
 @name_option
 @json_option
-@click.pass_context
-def reach(ctx: click.Context, from_: str, to: str, name: str | None, as_json: bool) -> None:
+def reach(from_: str, to: str, name: str | None, as_json: bool) -> None:
     """Report whether host FROM can reach PORT on host TO, and if not, why.
 
     \b
@@ -85,8 +84,7 @@ def reach(ctx: click.Context, from_: str, to: str, name: str | None, as_json: bo
     lines = [click.style(verdict, fg="green" if reached else "red", bold=True)]
     lines += [f"  {finding.word:3} {finding.what}: {finding.seen}" for finding in findings]
     answer(facts, "\n".join(lines), as_json=as_json)
-    if not reached:
-        ctx.exit(FAILED)
+    fail_if(not reached)
 
 
 def _is_outside(text: str, hosts: list[Host]) -> bool:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.cli.group import FAILED, main
+from nomad_testkit.cli.group import fail_if, main
 from nomad_testkit.cli.lookup import chosen_run, named_run, opened_cluster
 
 if TYPE_CHECKING:
@@ -17,8 +17,7 @@ if TYPE_CHECKING:
 @main.command(short_help="Open a Python shell on the cluster.")
 @named_run
 @click.option("-c", "--command", metavar="CODE", help="Run CODE and exit.")
-@click.pass_context
-def shell(ctx: click.Context, name: str | None, command: str | None) -> None:
+def shell(name: str | None, command: str | None) -> None:
     """Open a Python shell with the cluster NAME bound to `nomad_cluster` and all checks imported.
 
     \b
@@ -36,8 +35,7 @@ def shell(ctx: click.Context, name: str | None, command: str | None) -> None:
             _interact(cluster, names)
             return
         code = command if command is not None else sys.stdin.read()
-        if not run_code(code, names, "<command>" if command is not None else "<stdin>"):
-            ctx.exit(FAILED)
+        fail_if(not run_code(code, names, "<command>" if command is not None else "<stdin>"))
 
 
 def variables(cluster: Cluster) -> dict[str, Any]:

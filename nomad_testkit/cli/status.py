@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nomad_testkit.cli.group import FAILED, fit_columns, json_option, main
+from nomad_testkit.cli.group import fail_if, fit_columns, json_option, main
 from nomad_testkit.cli.lookup import every_host, fate, host_facts, named_run, opened_cluster, opened_target, runs
 from nomad_testkit.cli.watching import show, watch_option
 from nomad_testkit.cluster.state import ClusterState, HostState, roles_of, state_of
@@ -35,8 +35,7 @@ _MEANINGS = {
 @named_run
 @watch_option
 @json_option
-@click.pass_context
-def status(ctx: click.Context, name: str | None, watch: bool, as_json: bool) -> None:
+def status(name: str | None, watch: bool, as_json: bool) -> None:
     """Show the run NAME, or all runs on this machine, with their hosts and the state of each agent.
 
     An agent's state is one of: leader, alive, ready, ineligible, draining, failed, left, stopped, not there. Hosts are
@@ -55,8 +54,7 @@ def status(ctx: click.Context, name: str | None, watch: bool, as_json: bool) -> 
         nothing = "nothing is up; `nomad-testkit up INFRASTRUCTURE` deploys a cluster"
         return "\n\n".join(map(_text, described)) or nothing, is_down
 
-    if show(look, watch=watch):
-        ctx.exit(FAILED)
+    fail_if(show(look, watch=watch))
 
 
 def describe_run(run: Run) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from nomad_testkit.cli.group import FAILED, answer, json_option, main, say
+from nomad_testkit.cli.group import answer, fail_if, json_option, main, say
 from nomad_testkit.cli.options import Whole, say_ignored
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.files.ownership import return_to_caller
@@ -98,8 +98,7 @@ def deploy(
     if save:
         save.write_text(dump(measured), encoding="utf-8")
         return_to_caller(save)
-    if WORSE in text:
-        raise SystemExit(FAILED)
+    fail_if(WORSE in text)
 
 
 @bench.command("soak", short_help="Kill deployments, and check that nothing is left.")
