@@ -10,7 +10,7 @@ from functools import cached_property
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.git import git, repository_of
+from nomad_testkit.files.git.command import Clone, answer, repository_of
 from nomad_testkit.onboarding.ci.project_files import ProjectFiles
 
 _ADDRESS = re.compile(r"(?P<scheme>[\w+]+://)?([^/]*@)?(?P<host>[\w.-]+)(?(scheme)[:/]|:)")
@@ -53,7 +53,7 @@ class Layout:
         folder = folder.resolve()
         top = repository_of(folder) or folder
         # A directory that the repository around it ignores will get its own.
-        if top != folder and _ask(top, "check-ignore", "--", f"{folder}/"):
+        if top != folder and answer(top, "check-ignore", "--", f"{folder}/"):
             top = folder
         return cls(top, folder)
 
@@ -69,14 +69,14 @@ class Layout:
     @cached_property
     def server(self) -> str:
         """The host of the remote `origin`, if there is one."""
-        return host_of(_ask(self.top, "config", "--local", "remote.origin.url"))
+        return host_of(answer(self.top, "config", "--local", "remote.origin.url"))
 
     @cached_property
     def default_branch(self) -> str:
         """The branch that `origin` names as its default, or else the only branch; otherwise empty."""
-        if head := _ask(self.top, "symbolic-ref", "refs/remotes/origin/HEAD"):
-            return head.strip().removeprefix("refs/remotes/origin/")
-        references = _ask(self.top, "for-each-ref", "--format=%(refname)", "refs/heads", "refs/remotes/origin")
+        if head := answer(self.top, "symbolic-ref", "refs/remotes/origin/HEAD"):
+            return head.removeprefix("refs/remotes/origin/")
+        references = answer(self.top, "for-each-ref", "--format=%(refname)", "refs/heads", "refs/remotes/origin")
         branches = {re.sub("^refs/(heads|remotes/origin)/", "", one) for one in references.split()}
         return branches.pop() if len(branches) == 1 else ""
 
@@ -97,7 +97,7 @@ class Layout:
             os.path.normpath(f"{path}/{name}")
             for path in (".", *(one.path for one in self.needed_submodules))
             if (self.top / path / ".git").exists()
-            for name in _in_lfs(self.top / path)
+            for name in _in_lfs(Clone(self.top / path))
         ]
 
     @cached_property
@@ -112,8 +112,7 @@ class Layout:
     def _submodules_in(self, checkout: Path) -> Iterator[Submodule]:
         if not os.path.isfile(checkout / ".gitmodules"):  # noqa: PTH113 - never raises
             return
-        entries = _ask(checkout, "config", "--file", ".gitmodules", "--null", "--list").split("\0")
-        values = {key: value for key, _, value in (entry.partition("\n") for entry in entries)}
+        values = dict(Clone(checkout).config("--file", ".gitmodules", "--list"))
         for key, path in values.items():
             place = (checkout / path).resolve()
             if key.endswith(".path") and checkout in place.parents:
@@ -131,16 +130,10 @@ def host_of(url: str) -> str:
     return found["host"].lower() if found else ""
 
 
-def _in_lfs(checkout: Path) -> list[str]:
-    # Not by the pathspec `attr:`, with which git skips untracked directories.
-    names = _ask(checkout, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
-    fields = _ask(checkout, "check-attr", "-z", "--stdin", "filter", stdin=names).split("\0")
-    return [name for name, value in zip(fields[::3], fields[2::3], strict=False) if value == "lfs"]
-
-
-def _ask(folder: Path, *arguments: str, stdin: str = "") -> str:
-    """Return git's output; empty if it fails, which is also its way to say no."""
+def _in_lfs(clone: Clone) -> list[str]:
     try:
-        return git(folder, *arguments, stdin=stdin)
+        # Not by the pathspec `attr:`, with which git skips untracked directories.
+        names = clone.git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")[:-1]
+        return [name for name, driver in clone.filters(names).items() if driver == "lfs"]
     except TestkitError:
-        return ""
+        return []

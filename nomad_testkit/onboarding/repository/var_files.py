@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.git import git, repository_of
+from nomad_testkit.files.git.command import answer, repository_of
 from nomad_testkit.hcl import syntax
 from nomad_testkit.hcl.var_files import assignments, in_file, is_json
 from nomad_testkit.onboarding.repository.environments import Environment, environment_of
@@ -122,6 +122,4 @@ def _is_read(file: Path, folder: Path) -> bool:
 
 def is_ignored(file: Path) -> bool:
     """Return whether git ignores a file, which CI then does not have."""
-    with suppress(TestkitError):
-        return bool(repository_of(file.parent) and git(file.parent, "check-ignore", "--", file.name))
-    return False
+    return bool(repository_of(file.parent) and answer(file.parent, "check-ignore", "--", file.name))
