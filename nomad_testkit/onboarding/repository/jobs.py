@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -14,9 +14,10 @@ from nomad_testkit.jobs.search import has_job_resources, is_job_file
 from nomad_testkit.jobs.templates import TERRAFORM, rendered_files, template_kind
 from nomad_testkit.onboarding.repository.clusters import is_without_hosts
 from nomad_testkit.onboarding.repository.files import folders, text_of
+from nomad_testkit.onboarding.repository.stacks import root_modules
 from nomad_testkit.onboarding.repository.var_files import assigned_in
 from nomad_testkit.provision.terraform.config.job_resources import job_resources
-from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, Module
+from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
 
 _JOB_VARIABLES = re.compile(r"(^|[._-])(vars?|variables)(\.hcl|\.json)?$")
 _DECLARED = re.compile(r'(?:\bvariable\s+"|\bvar\.)([\w-]+)')
@@ -53,7 +54,7 @@ class FoundJobs:
             plain = [folder for folder in above if not any(one.is_relative_to(folder) for one in templates)]
             return next((one for one in plain if one == job.parent or "jobs" in one.name.lower()), job)
 
-        roots = _roots_with_jobs({file.parent for file in terraform})
+        roots = root_modules(filter(has_job_resources, sorted({file.parent for file in terraform})))
         own = roots.pop(cluster.resolve(), None) if cluster else None
         only_jobs = [folder for folder, module in roots.items() if is_without_hosts(module, root)]
         places = list(dict.fromkeys([*map(place, jobs), *only_jobs]))
@@ -72,13 +73,3 @@ def _kind(job: Path, rendered: Sequence[str]) -> str:
     if any(fnmatchcase(str(job), pattern) for pattern in rendered):
         return TERRAFORM
     return template_kind(text_of(job), job)
-
-
-def _roots_with_jobs(configurations: Collection[Path]) -> dict[Path, Module]:
-    """Read those configurations that have `nomad_job` resources, and that no other one calls."""
-    modules = {}
-    for folder in filter(has_job_resources, sorted(configurations)):
-        with suppress(OSError):
-            modules[folder] = Module.read(folder)
-    called = {module.folder for one in modules.values() for module in one.walk() if module.parent}
-    return {folder: module for folder, module in modules.items() if folder not in called}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -52,9 +52,7 @@ class RepositoryRoots:
     @cached_property
     def modules(self) -> list[Module]:
         """The configurations that no other calls."""
-        modules = _configurations(self.top)
-        called = {child.folder for module in modules for child in module.walk() if child.parent}
-        return [module for module in modules if module.folder.resolve() not in called]
+        return list(root_modules(folders(self.top)).values())
 
 
 def read_states(root: Module, example: TerraformExample) -> list[ReadState]:
@@ -84,13 +82,15 @@ def find_root(state: ReadState, reader: Path, roots: RepositoryRoots) -> Path | 
     return best[0] if len(best) == 1 else None
 
 
-def _configurations(top: Path) -> list[Module]:
-    found = []
-    for folder in folders(top):
+def root_modules(places: Iterable[Path]) -> dict[Path, Module]:
+    """Read the configurations among some directories, except those that another of them calls."""
+    modules = {}
+    for folder in places:
         with suppress(OSError):
             if source_files(folder):
-                found.append(Module.read(folder))
-    return found
+                modules[folder] = Module.read(folder)
+    called = {child.folder for module in modules.values() for child in module.walk() if child.parent}
+    return {folder: module for folder, module in modules.items() if folder.resolve() not in called}
 
 
 def _state(instance: Instance, root: Module) -> ReadState:
