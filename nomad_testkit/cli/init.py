@@ -87,9 +87,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     text = [f"created in {root}:", *(f"  {name}" for name in names)] if names else ["nothing was written"]
     requirement = own_requirement()
     facts: dict[str, object] = {"folder": str(root), "files": names, "requirement": requirement.line}
-    review = _review(found) if is_nightly else None
-    if ci != "none":
-        _check_workflows(found, review)
+    review = _review(found, ci, is_nightly=is_nightly)
     if found.lines or found.notes:
         facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
         if found.example:
@@ -123,31 +121,26 @@ def _choose_workspace(found: RepositorySettings, folder: Path) -> None:
             found.notes.append(f"{KEY} is {name}, which seems to be a small environment")
 
 
-def _review(found: RepositorySettings) -> Review:
-    """Check the night under the settings that are on disk now, and add the notes to those of the search."""
-    from nomad_testkit.onboarding.obstacles.night import review_night
+def _review(found: RepositorySettings, ci: str, *, is_nightly: bool) -> Review | None:
+    """Check the night and the workflows as they are on disk now, and add the notes to those of the search.
 
-    review = review_night(found.root, say)
-    found.notes += review.notes
-    return review
-
-
-def _check_workflows(found: RepositorySettings, night: Review | None) -> None:
-    """Add what keeps the workflows from running to the obstacles of the `night`, or without one to the notes."""
+    Without a night, the obstacles become notes too, and nothing is returned.
+    """
     from nomad_testkit.onboarding.ci.layout import Layout
     from nomad_testkit.onboarding.ci.obstacles import check_workflows
+    from nomad_testkit.onboarding.obstacles.night import review_night
     from nomad_testkit.onboarding.obstacles.review import Review, safe
 
-    review = Review(found.root, IniFiles({}))
-    check_workflows(review, Layout.of(found.root))
+    review = review_night(found.root, say) if is_nightly else Review(found.root, IniFiles({}))
+    if ci != "none":
+        check_workflows(review, Layout.of(found.root))
     found.notes += review.notes
-    if night:
-        night.obstacles += review.obstacles
-        night.is_complete &= review.is_complete
-        return
+    if is_nightly:
+        return review
     for one in review.obstacles:
         remedies = [": ".join([remedy.action, *remedy.lines]) for remedy in one.remedies]
         found.notes.append(safe("; ".join([one.what, *remedies])))
+    return None
 
 
 def _shown(review: Review) -> list[str]:
