@@ -18,6 +18,7 @@ from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import AGENTS, EC2_OPTIONS, NO_DOWNLOADS, Settings
 from nomad_testkit.targets.base import find_instances
+from nomad_testkit.words import counted
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.shell_environment import ShellEnvironment
@@ -256,8 +257,7 @@ def _content(described: dict[str, Any], *, names: bool = False) -> str:
     content = {kind: described[key] for kind, key in kinds.items() if described[key]}
     if names:
         return ", ".join(f"{kind} {name}" for kind, each in content.items() for name in each) or "nothing"
-    counts = [f"{len(each)} {kind}s" if len(each) > 1 else f"1 {kind}" for kind, each in content.items()]
-    return ", ".join(counts) or "nothing"
+    return ", ".join(counted(len(each), kind) for kind, each in content.items()) or "nothing"
 
 
 def _environment(ec2: EmbeddedEc2) -> ShellEnvironment:

@@ -16,6 +16,7 @@ from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.onboarding.own_requirement import own_requirement
 from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, pytest_file, read_keys
+from nomad_testkit.words import counted
 
 if TYPE_CHECKING:
     from nomad_testkit.onboarding.obstacles.review import Review
@@ -150,8 +151,7 @@ def _shown(review: Review) -> list[str]:
         return [*lines, "the other checks passed, but the night may still stop at what was not validated or checked"]
     if not obstacles:
         return [*lines, "found no obstacle to the night"]
-    noun = "obstacles" if len(obstacles) > 1 else "obstacle"
-    lines += ["", f"{len(obstacles)} {noun} to the night:", ""]
+    lines += ["", f"{counted(len(obstacles), 'obstacle')} to the night:", ""]
     for number, one in enumerate(obstacles, 1):
         lines += one.shown(number)
         if lines[-1]:

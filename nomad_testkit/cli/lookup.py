@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from nomad_testkit.cli.group import completing
 from nomad_testkit.cli.options import not_empty
 from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.errors import DeployError, Ec2Error, TestkitError, UsageError, did_you_mean
@@ -27,9 +28,8 @@ GONE = "gone"
 """The state of an instance that the API has forgotten, as AWS does about an hour after termination."""
 
 
-def complete_runs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
-    """Complete the names of runs, or the ids of runs without a name."""
-    return [name for run in Run.every() if (name := run.name or run.run_id).startswith(incomplete)]
+complete_runs = completing(lambda: [run.name or run.run_id for run in Run.every()])
+"""Completes the names of runs, or the ids of runs without a name."""
 
 
 def complete_hosts(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
-from pathlib import PurePosixPath
 
 from nomad_testkit.amis import noise
 from nomad_testkit.amis.mix.changes import Change, Difference
 from nomad_testkit.amis.mix.shown import small_text
-from nomad_testkit.amis.mix.tree import Tree
+from nomad_testkit.amis.mix.tree import Tree, parents
 
 _OF_THE_BUILDER = re.compile(
     r"(?m)([0-9a-f]{2}:){5}[0-9a-f]{2}|^.* packer_\S+$|(?<=[!*]:)\d{5}(?=:)|^# .*\d\d:\d\d:\d\d.*"
@@ -25,20 +24,15 @@ def lasting_changes(difference: Difference) -> list[Change]:
 
 def _directories_of_noise(difference: Difference, lasting: list[Change]) -> list[Change]:
     """List the directories that only one tree has and that hold only noise; otherwise their files stand for them."""
-    shown = {place for one in lasting for path in one.paths for place in _from_the_top(path)}
+    shown = {place for one in lasting for path in one.paths for place in (path, *parents(path))}
     found = {}
     for change in set(difference.changes).difference(lasting):
-        for path in _from_the_top(change.name)[:-1]:
+        for path in reversed(list(parents(change.name))):
             is_in_both = path in difference.old.entries and path in difference.new.entries
             if not (is_in_both or path in shown or noise.is_in_rewritten(path)):
                 found[path] = Change(path, frozenset([path]), role=change.role)
                 break
     return [found[path] for path in sorted(found)]
-
-
-def _from_the_top(path: str) -> list[str]:
-    """List the directories that lead to a path, without the root, and then the path."""
-    return [*map(str, reversed(PurePosixPath(path).parents[:-1])), path]
 
 
 def _is_of_any_build(change: Change, difference: Difference) -> bool:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from nomad_testkit.onboarding.obstacles.review import Review
+from nomad_testkit.words import limited
 
 _MOST_ERRORS = 20
 _NO_FILE = re.compile(
@@ -36,11 +37,8 @@ def each_once(errors: Sequence[str]) -> str:
     for error in errors:
         words = [line for line in error.splitlines() if not _OF_A_PLACE.match(line)]
         by_words.setdefault("\n".join(words), []).append(error)
-    lines = []
-    for alike in list(by_words.values())[:_MOST_ERRORS]:
-        lines.append(alike[0])
-        if others := list(dict.fromkeys(_PLACE.findall("\n".join(alike))))[1:]:
-            lines.append(f"  also on {', '.join(others)}")
-    if len(by_words) > _MOST_ERRORS:
-        lines.append(f"and {len(by_words) - _MOST_ERRORS} more errors")
-    return "\n".join(lines)
+    texts = []
+    for alike in by_words.values():
+        others = list(dict.fromkeys(_PLACE.findall("\n".join(alike))))[1:]
+        texts.append(f"{alike[0]}\n  also on {', '.join(others)}" if others else alike[0])
+    return "\n".join(limited(texts, _MOST_ERRORS, " errors"))
