@@ -128,12 +128,13 @@ def built(
         upload = run.folder / "upload"
         filled = inputs.filled(run.run_id, upload, settings, target, prepared.agents)
         inputs.report(filled, settings, progress, bundled=is_bundled)
+        made = Made()
         with (
             _staged(upload, prepared.agents),
             target.in_place_of_aws() as more,
             prepared.changes.copy(filled, tags) as recipe,
             prepared.ansible.environment(binary.version, environment) as for_ansible,
-            _claimed(run, tags, target, progress) as made,
+            _finally(partial(claim, run, made, tags, target), progress),
             substitutions.stand_ins_first(),
         ):
             substitutions.record(of_data_sources)
@@ -207,14 +208,6 @@ def _cause_last() -> Iterator[None]:
 
 def _is_kept(run: Run, settings: Settings) -> bool:
     return bool(settings.keep or run.description().get("kept"))
-
-
-@contextmanager
-def _claimed(run: Run, tags: Mapping[str, str], target: Target, progress: Progress) -> Iterator[Made]:
-    """Yield the record for Packer's reports, and claim what it made on every exit."""
-    made = Made()
-    with _finally(lambda: claim(run, made, tags, target), progress):
-        yield made
 
 
 @contextmanager

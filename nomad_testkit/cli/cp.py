@@ -8,8 +8,9 @@ import click
 
 from nomad_testkit.cli.group import main
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster, running_host
-from nomad_testkit.cli.ssh import OPTIONS, replace_process, ssh_arguments
+from nomad_testkit.cli.ssh import replace_process, ssh_arguments
 from nomad_testkit.errors import UsageError
+from nomad_testkit.ssh.keys import OPENSSH_OPTIONS
 from nomad_testkit.targets.connected.shell import OpenSsh
 
 _ON_HOST = re.compile(r"(?P<host>[\w.-]+):(?P<path>.*)", re.DOTALL)
@@ -39,7 +40,7 @@ def cp(paths: tuple[str, ...], name: str | None, quiet: bool) -> None:
     with opened_cluster(run) as cluster:
         hosts: dict[str, str] = {}
         ports = {22}
-        own = [*OPTIONS, "-i", str(cluster.key_path)]
+        own = [*OPENSSH_OPTIONS, "-i", str(cluster.key_path)]
         for path in paths:
             if (match := _ON_HOST.fullmatch(path)) and match["host"] not in hosts:
                 host = running_host(run, cluster, match["host"])

@@ -14,18 +14,13 @@ def examples(as_json: bool) -> None:
 
     `nomad-testkit up NAME` deploys an example; `nomad-testkit init --example NAME` copies it for you to edit.
     """
-    bundle = bundled()
-    rows = [["EXAMPLE", "HOSTS", "WHAT IT DEPLOYS"]]
-    rows += [[example["name"], str(sum(example["hosts"].values())), example["description"]] for example in bundle]
-    answer({"examples": bundle}, columns(rows), as_json=as_json)
-
-
-def bundled() -> list[dict[str, Any]]:
-    """Describe the bundled examples in JSON's types."""
     from nomad_testkit.examples.example import Example
     from nomad_testkit.modules.bundle import examples_dir
 
-    return [_described(Example.load(path.parent.name)) for path in sorted(examples_dir().glob("*/example.toml"))]
+    bundle = [_described(Example.load(path.parent.name)) for path in sorted(examples_dir().glob("*/example.toml"))]
+    rows = [["EXAMPLE", "HOSTS", "WHAT IT DEPLOYS"]]
+    rows += [[example["name"], str(sum(example["hosts"].values())), example["description"]] for example in bundle]
+    answer({"examples": bundle}, columns(rows), as_json=as_json)
 
 
 def _described(example: Any) -> dict[str, Any]:

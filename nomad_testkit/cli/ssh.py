@@ -17,8 +17,6 @@ from nomad_testkit.targets.connected.shell import OpenSsh
 if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
 
-OPTIONS = OPENSSH_OPTIONS
-
 
 @main.command(
     context_settings={"allow_interspersed_args": False}, short_help="Log in to a host, or run a command on it."
@@ -49,7 +47,7 @@ def ssh_arguments(host: Host) -> list[str]:
     if not host.has_ssh:
         raise NeedsSsh(str(host))
     port = [] if host.ssh.port == 22 else ["-p", str(host.ssh.port)]
-    return ["ssh", *OPTIONS, "-i", str(host.ssh.key_path), *port, f"{host.ssh.user}@{host.address}"]
+    return ["ssh", *OPENSSH_OPTIONS, "-i", str(host.ssh.key_path), *port, f"{host.ssh.user}@{host.address}"]
 
 
 def replace_process(arguments: Sequence[str]) -> NoReturn:

@@ -57,7 +57,8 @@ class Command(click.Command):
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
-            message = _unknown_option(ctx, _as_typed(error.option_name, words))
+            typed = _as_typed(error.option_name, words)
+            message = f"{ctx.command_path} has no option {typed}; {_instead_of(ctx, typed)}"
         except click.MissingParameter as error:
             if not isinstance(error.param, click.Argument):
                 raise
@@ -116,10 +117,6 @@ def _as_typed(option: str, words: Sequence[str]) -> str:
     if option in names:
         return option
     return next((name for name in names if option[1:] in name), option)
-
-
-def _unknown_option(ctx: click.Context, typed: str) -> str:
-    return f"{ctx.command_path} has no option {typed}; {_instead_of(ctx, typed)}"
 
 
 def _instead_of(ctx: click.Context, typed: str) -> str:

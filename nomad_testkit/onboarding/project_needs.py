@@ -31,15 +31,15 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
     needs = [
         choice.requirement(what, template or default_template(), progress, optional=template is None),
         tool.requirement(settings.terraform, folder or Path(), progress, optional=not (folder or settings.terraform)),
-        _program("ssh", "`nomad-testkit ssh`", optional=True),
+        programs.requirement("ssh", purpose="`nomad-testkit ssh`", optional=True),
     ]
     for path in templates:
         needs += [one for one in _for_ansible(path) if one not in needs]
     if settings.target == "embedded":
-        needs.append(_program("slirp4netns", "egress", optional=not settings.egress))
+        needs.append(programs.requirement("slirp4netns", purpose="egress", optional=not settings.egress))
         disk_tools = [name for name in source_images.PROGRAMS if name not in programs.NEEDED]
         downloads = template is not None and settings.source_mirror != NO_DOWNLOADS
-        needs += [_program(name, "source images", optional=not downloads) for name in disk_tools]
+        needs += [programs.requirement(name, purpose="source images", optional=not downloads) for name in disk_tools]
     return needs
 
 
@@ -76,10 +76,6 @@ def _configuration(ini: IniFiles) -> Path | None:
     given = os.environ.get(f"{ENV_PREFIX}INFRASTRUCTURE") or os.environ.get(f"{ENV_PREFIX}EXAMPLE")
     folders = [Path(given)] if given else [file.parent / one for one in named]
     return next((folder for folder in folders if folder.is_dir() and TerraformExample.files_in(folder)), None)
-
-
-def _program(name: str, purpose: str, *, optional: bool) -> Requirement:
-    return programs.requirement(name, optional=optional, purpose=purpose)
 
 
 def _has(file: Path, pattern: re.Pattern[str]) -> bool:

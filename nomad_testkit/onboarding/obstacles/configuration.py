@@ -85,7 +85,8 @@ def _check_stack(review: Review, values: Values) -> None:
             with review.checking("terraform-plan", "the configuration's plan"):
                 lookups = plan_configuration(review, valid, list(filter(None, below)), tool)
     with review.checking("lookups", "the configuration's lookups"):
-        _add_lookups(review, settings, _lookups(values) if lookups is None else lookups)
+        if values.embedded:
+            _add_lookups(review, settings, missing_lookups(example, settings) if lookups is None else lookups)
 
 
 def _check_root(review: Review, values: Values, tool: Tool | None) -> Values | None:
@@ -241,10 +242,6 @@ def _check_outside(review: Review, values: Values) -> None:
         if not values.upstream or (name == "import" and not values.embedded):
             earlier = review.outside[name].split(", ") if name in review.outside else []
             review.outside[name] = ", ".join(dict.fromkeys([*earlier, *places]))
-
-
-def _lookups(values: Values) -> list[MissingLookup]:
-    return missing_lookups(values.example, values.settings) if values.embedded else []
 
 
 def _add_lookups(review: Review, settings: Settings, found: Sequence[MissingLookup]) -> None:

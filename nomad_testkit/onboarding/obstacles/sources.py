@@ -84,7 +84,7 @@ def _check_systemd(review: Review, source: FoundSource, title: str, version: int
         review.note(f"{why}; Debian 12 stands in, and the verdict says so")
     elif why:
         what = f"{', '.join(source.places)}: {why}"
-        review.add("source-image", what, Remedy(old_systemd.REMEDY), *_other_builds(review, source))
+        review.add("source-image", what, Remedy(old_systemd.REMEDY), *easier_build(review, source.template))
     elif old_systemd.needs_cgroups_v1(version):
         review.note(f"the systemd {version} of {title} needs cgroups v1; this machine has them, most CI runners do not")
 
@@ -103,8 +103,4 @@ def _add_missing(review: Review, source: FoundSource) -> None:
     action = "or let Debian 12 stand in, which does not test your distribution; {}"
     stand_in = review.setting("nomad_source_stand_in", "true", action=action)
     what = f"{', '.join(source.places)}: the embedded EC2 has no source AMI for {source.lookup}"
-    review.add("source-image", what, remedy, stand_in, *_other_builds(review, source))
-
-
-def _other_builds(review: Review, source: FoundSource) -> list[Remedy]:
-    return easier_build(review, source.template) if source.template else []
+    review.add("source-image", what, remedy, stand_in, *easier_build(review, source.template))

@@ -88,9 +88,9 @@ def _choosing(review: Review, glob: str, action: str) -> Remedy:
     return review.setting(_ONLY, glob, action=action)
 
 
-def easier_build(review: Review, read: ReadTemplate) -> list[Remedy]:
+def easier_build(review: Review, read: ReadTemplate | None) -> list[Remedy]:
     """Return the remedy of another build, if the template has one whose source needs no setting."""
-    if read.choices()[best := read.easiest()] > Effort.DOWNLOAD:
+    if read is None or read.choices()[best := read.easiest()] > Effort.DOWNLOAD:
         return []
     return [_choosing(review, best, "or choose a build whose source the kit has; {}")]
 

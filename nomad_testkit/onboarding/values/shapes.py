@@ -36,11 +36,9 @@ class Shape:
             return self
         if KEY in steps:
             return Shape("map", {ANY: Shape()})
-        return Shape("list", {ANY: Shape()}) if steps == [ANY] else Shape("object", _any(set(steps) - {ANY}))
-
-
-def _any(names: set[str]) -> dict[str, Shape]:
-    return {name: Shape() for name in sorted(names)}
+        if steps == [ANY]:
+            return Shape("list", {ANY: Shape()})
+        return Shape("object", {name: Shape() for name in sorted(steps) if name != ANY})
 
 
 def _parsed(node: Any) -> Shape | None:
