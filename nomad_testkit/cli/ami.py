@@ -19,7 +19,7 @@ from nomad_testkit.redaction import remember
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import AGENTS, DEPLOYING, EC2_OPTIONS, JOBS, SOURCES
 from nomad_testkit.settings.ini_files import KEYS
-from nomad_testkit.targets.embedded.imported import built_amis
+from nomad_testkit.targets.embedded import imported
 
 _NOT_FOR_BISECT = ("target", "ami", "amis", "from_ami", "from_amis", "from_example", "ami_for")
 
@@ -137,21 +137,20 @@ def import_(source: Path, name: str, owner: str, user: str, as_json: bool) -> No
     The AMI is available in every embedded EC2, including running ones, until `nomad-testkit ami delete ID`.
     """
     from nomad_testkit.amis.importing import import_image
-    from nomad_testkit.targets.embedded.imported import describe_image
 
     with progress() as shown:
         made = import_image(source, name=name, owner=owner, user=user, progress=shown)
-    answer(describe_image(made), made.ami_id, as_json=as_json)
+    answer(imported.describe_image(made), made.ami_id, as_json=as_json)
 
 
 @ami.command("list")
 @json_option
 def list_(as_json: bool) -> None:
     """List the AMIs that were built or imported on this machine."""
-    from nomad_testkit.targets.embedded.imported import describe_image, imported_images
-
-    images = [{"ami": ami_id, "run_id": run.run_id, **_facts(ami_id, run)} for ami_id, run in built_amis().items()]
-    images += [describe_image(image) for image in imported_images()]
+    images = [
+        {"ami": ami_id, "run_id": run.run_id, **_facts(ami_id, run)} for ami_id, run in imported.built_amis().items()
+    ]
+    images += [imported.describe_image(image) for image in imported.imported_images()]
     rows = [["AMI", "NAME", "TARGET", "STATE", "RUN"]]
     rows += [[image["ami"], image["name"], image["target"], image["state"], image["run_id"]] for image in images]
     nothing = "found no AMI; create one with `nomad-testkit ami build` or `nomad-testkit ami import`"
@@ -159,9 +158,7 @@ def list_(as_json: bool) -> None:
 
 
 def _every_ami() -> list[str]:
-    from nomad_testkit.targets.embedded.imported import imported_images
-
-    return [*built_amis(), *(image.ami_id for image in imported_images())]
+    return [*imported.built_amis(), *(image.ami_id for image in imported.imported_images())]
 
 
 @ami.command(short_help="Show what differs between two AMIs.")
@@ -227,12 +224,12 @@ def bisect(
 @json_option
 def delete(ami_id: str, as_json: bool) -> None:
     """Delete an AMI that `ami build` or `ami import` created, and its snapshot."""
-    from nomad_testkit.targets.embedded.imported import delete_image, imported_image
-
-    if run := built_amis().get(ami_id):
+    if run := imported.built_amis().get(ami_id):
         outcome = destroy_run(run)
-    elif image := imported_image(ami_id):
-        outcome = f"{ami_id} is deleted" + ("" if delete_image(image) else "; its files stay while hosts may need them")
+    elif image := imported.imported_image(ami_id):
+        outcome = f"{ami_id} is deleted"
+        if not imported.delete_image(image):
+            outcome += "; its files stay while hosts may need them"
     else:
         hint = near_miss(ami_id, _every_ami())
         raise UsageError(f"found no AMI {ami_id!r} that was built or imported on this machine; {hint}")

@@ -10,7 +10,7 @@ import click
 
 from nomad_testkit.cli.group import answer, columns, json_option, main
 from nomad_testkit.cli.options import Whole, renamed_option
-from nomad_testkit.errors import UsageError
+from nomad_testkit.errors import UsageError, near_miss
 from nomad_testkit.words import counted
 
 if TYPE_CHECKING:
@@ -37,7 +37,6 @@ def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
 
     For an HTML report of a run, use `pytest --nomad-report FILE.html`.
     """
-    from nomad_testkit.errors import near_miss
     from nomad_testkit.report.history import RunHistory
     from nomad_testkit.report.history.series import compared
     from nomad_testkit.report.history.store import history_path
