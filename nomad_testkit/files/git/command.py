@@ -23,16 +23,12 @@ SUBMODULE = "160000"
 """The mode of its entry."""
 
 
-def git(
-    folder: Path, *arguments: str, index: Path | None = None, stdin: str = "", env: Mapping[str, str] | None = None
-) -> str:
+def git(folder: Path, *arguments: str, stdin: str = "", env: Mapping[str, str] | None = None) -> str:
     """Run git without writing to the repository, and return its output. Raise TestkitError."""
     # As root in CI, git would refuse a checkout that another user owns.
     options = ["--no-optional-locks", "-c", "safe.directory=*", "-c", "core.fsmonitor=false", "-C", str(folder)]
     environment = {name: value for name, value in os.environ.items() if name not in _OF_HOOKS}
     environment |= {**_NO_QUESTIONS, **(env or {})}
-    if index:
-        environment["GIT_INDEX_FILE"] = str(index)
     return programs.run("git", *options, *arguments, seconds=_SECONDS, env=environment, stdin=stdin)
 
 

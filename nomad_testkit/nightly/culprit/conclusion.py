@@ -12,6 +12,7 @@ from nomad_testkit.nightly.culprit.search import End, Found
 from nomad_testkit.nightly.culprit.symptom import Key
 from nomad_testkit.nightly.culprit.trials import Tried
 from nomad_testkit.report.closing import Culprit
+from nomad_testkit.words import counted
 
 T = TypeVar("T", bound=Hashable)
 
@@ -109,7 +110,7 @@ def _why_open(found: Found[T], wording: Wording[T], last_why: str) -> str:
         )
     if not found.suspects:
         return f"{subject} time limit ended before the trial of {wording.new_name} without that."
-    return f"{subject} time limit ended with {len(found.suspects)} suspect{'' if len(found.suspects) == 1 else 's'}."
+    return f"{subject} time limit ended with {counted(len(found.suspects), 'suspect')}."
 
 
 def _sets(sets: Iterable[Sequence[T]], wording: Wording[T], conjunction: str = "or") -> str:

@@ -8,6 +8,7 @@ from typing import Any, Literal
 from nomad_testkit.nightly.culprit.trials import Tried
 from nomad_testkit.report.closing import Culprit
 from nomad_testkit.report.words import format_duration, short
+from nomad_testkit.words import counted
 
 Result = Literal["culprit", "suspects", "outside", "not-reproducible", "reproducible", "inconclusive"]
 """``outside``: the old version fails too. ``reproducible``: only the new one fails, and no mix can be made."""
@@ -37,10 +38,9 @@ class Investigation:
         """Return the result in one sentence, the details, and the effort."""
         if not self.trials:
             return [self.sentence, *self.details]
-        trials = f"{len(self.trials)} trial{'' if len(self.trials) == 1 else 's'}"
         among = "" if self.changes is None else f" among {self.changes} changes"
         test = f"; the test is {short(self.test)}" if self.test else ""
-        effort = f"{trials}{among} took {format_duration(self.seconds)}{test}."
+        effort = f"{counted(len(self.trials), 'trial')}{among} took {format_duration(self.seconds)}{test}."
         return [self.sentence, *self.details, effort]
 
     def describe(self) -> dict[str, Any]:

@@ -27,6 +27,7 @@ from nomad_testkit.provision.terraform.validation import validate_example
 from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
 from nomad_testkit.redaction.safe_code import masked_code
 from nomad_testkit.settings import Settings
+from nomad_testkit.words import limited
 
 Try = Callable[[str, Path], Tried]
 """Tries the mix in a directory, and logs that under a description."""
@@ -125,9 +126,7 @@ class HunkSearch:
         if hunk.edits and (commit := commit_of_edit(hunk.edits[0], self.hunks.new.top, self.since)):
             title += f" ({commit})"
         lines = [line for edit in hunk.edits for line in _changed_lines(edit, self._is_encrypted(edit))]
-        if len(lines) > _MOST_LINES:
-            lines[_MOST_LINES:] = [f"and {len(lines) - _MOST_LINES} more lines"]
-        return [printable(title), *(printable(f"    {line}") for line in lines)]
+        return [printable(title), *(printable(f"    {line}") for line in limited(lines, _MOST_LINES, " lines"))]
 
 
 def _changed_lines(edit: Edit, is_encrypted: bool) -> Iterator[str]:

@@ -11,11 +11,13 @@ from typing import NamedTuple
 from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git
+from nomad_testkit.files.git.command import answer
 from nomad_testkit.nightly.culprit.hunks import Edit
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.revisions.untracked import is_by_product
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.closing import Culprit
+from nomad_testkit.words import limited
 
 _MOST = 30
 _SHORTEST_CLUE = 10
@@ -65,12 +67,12 @@ def commit_of_edit(edit: Edit, top: Path, since: str) -> str:
     wanted = max(
         sorted(signed), key=lambda line: (line.startswith("+") and len(line.split()) > 2, len(line)), default=""
     )
+    if not (found and wanted):
+        return ""
     options = ["--patch", "--unified=0", "--no-color", "--no-ext-diff", "--format=%x00%h %s"]
     try:
-        log = git(top, "log", *options, f"{found[0]}..HEAD", "--", f":(literal){edit.path}") if found else None
+        log = git(top, "log", *options, f"{found[0]}..HEAD", "--", f":(literal){edit.path}")
     except TestkitError:
-        log = None
-    if log is None or not wanted:
         return ""
     for entry in log.split("\0")[1:]:
         title, *patch = map(str.rstrip, entry.split("\n"))
@@ -84,11 +86,8 @@ def traced(found: Investigation, commit: str, folder: Path) -> Investigation:
     since = re.match(r"[0-9a-f]{7,64}", commit)
     if not since or all(one.file for one in found.proven):
         return found
-    try:
-        # Not `git diff`, which would rewrite the index.
-        patch = git(folder, "-c", "core.quotePath=false", "diff-index", "--patch", "--unified=0", since[0], "--")
-    except TestkitError:
-        return found
+    # Not `git diff`, which would rewrite the index.
+    patch = answer(folder, "-c", "core.quotePath=false", "diff-index", "--patch", "--unified=0", since[0], "--")
     changed = list(_changed_lines(patch))
     return replace(found, proven=tuple(one if one.file else _located(one, changed) for one in found.proven))
 
@@ -133,5 +132,4 @@ def _located(culprit: Culprit, changed: Sequence[_Line]) -> Culprit:
 
 
 def _listed(title: str, lines: Sequence[str]) -> list[str]:
-    more = [f"  and {len(lines) - _MOST} more"] if len(lines) > _MOST else []
-    return [title, *(f"  {printable(redact(line))}" for line in lines[:_MOST]), *more] if lines else []
+    return [title, *(f"  {printable(redact(line))}" for line in limited(lines, _MOST))] if lines else []

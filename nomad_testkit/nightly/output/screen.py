@@ -10,7 +10,7 @@ from pathlib import Path
 from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.bundled_suites import ROLLOUT, module_named
 from nomad_testkit.events import Progress
-from nomad_testkit.files.private import private_folder, replace_private
+from nomad_testkit.nightly.request import write_artifact
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import of_example
@@ -37,8 +37,7 @@ class Screen:
     def begin_log(self, file: Path) -> None:
         """Write all lines to a file too. If that fails, the terminal gets all."""
         try:
-            private_folder(file.parent)
-            replace_private(file, "".join(f"{redact(text)}\n" for text in self._before_log), errors="replace")
+            write_artifact(file, "".join(f"{redact(text)}\n" for text in self._before_log))
             self._log = file.absolute()  # a build changes the working directory
         except OSError as error:
             self._lose_log(file, error)

@@ -15,7 +15,7 @@ from pathlib import Path
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.git import check_out, git
-from nomad_testkit.files.git.command import SUBMODULE, answer
+from nomad_testkit.files.git.command import SUBMODULE, Clone, answer
 from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.preflight import Plan
@@ -80,10 +80,11 @@ class Repository:
             elif not (path.is_dir() and files.get(name, "").startswith(SUBMODULE)):
                 files.pop(name, None)
         with scratch_folder() as scratch:
+            apart = Clone(self.top).having(GIT_INDEX_FILE=scratch / "index")
             # It computes the ids as `git add` would, but stores no object.
             options = ["-c", "core.splitIndex=false", "update-index", "--add", "--remove", "--info-only", "-z"]
-            git(self.top, *options, "--stdin", stdin="".join(f"{name}\0" for name in names), index=scratch / "index")
-            files |= _entries(git(self.top, "ls-files", "--stage", "-z", index=scratch / "index"))
+            apart.git(*options, "--stdin", stdin="".join(f"{name}\0" for name in names))
+            files |= _entries(apart.git("ls-files", "--stage", "-z"))
         return Tree(files, _keys_of(self.project.ini_files), read_accepted(accepted_file(Path.cwd())))
 
     def at(self, commit: str, working: Tree | None = None) -> Tree:
