@@ -39,15 +39,21 @@ def check_out(repository: Path, commit: str, folder: Path, *, may_fetch: bool = 
     return written
 
 
-def smudge_object(clone: Clone, name: str, blob: str, driver: str, folder: Path) -> None:
-    """Write an object to a path below a directory, through a filter. Raise TestkitError and OSError."""
+def smudge_object(clone: Clone, name: str, blob: str, driver: str, file: Path) -> bool:
+    """Write the object of a path to a file, through a filter, and return whether git could. Raise OSError."""
     with scratch_folder() as scratch:
         # The working tree's attributes may no longer name the filter, and git ignores a failure unless it is required.
         (scratch / "attributes").write_text(f"* filter={driver}\n")
         options = [*_WHOLE, "-c", f"core.attributesFile={scratch}/attributes", "-c", f"filter.{driver}.required=true"]
         apart = clone.having(GIT_INDEX_FILE=scratch / "index")
-        apart.git(*options, "update-index", "--add", "--cacheinfo", "100644", blob, name)
-        apart.git(*options, "checkout-index", "--all", f"--prefix={folder}/")
+        try:
+            apart.git(*options, "update-index", "--add", "--cacheinfo", "100644", blob, name)
+            apart.git(*options, "checkout-index", "--all", f"--prefix={scratch}/files/")
+        except TestkitError:
+            return False
+        file.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(scratch / "files" / name, file)
+    return True
 
 
 def _check_out(clone: Clone, commit: str, folder: Path, written: CheckedOut, may_fetch: bool) -> None:
@@ -103,12 +109,12 @@ def _decrypt(
             continue
         driver = filters.get(name, "")
         if name not in decrypted:
-            if driver in usable - unused and _smudged(clone, name, blob, driver, folder):
+            if driver in usable - unused and smudge_object(clone, name, blob, driver, folder / name):
                 written.decrypted.append(folder / name)
         elif _is_the_same(clone, name, blob, now[name][1], has_filter=driver in usable):
             shutil.copyfile(clone.top / name, folder / name)
             written.decrypted.append(folder / name)
-        elif driver in usable and _smudged(clone, name, blob, driver, folder):
+        elif driver in usable and smudge_object(clone, name, blob, driver, folder / name):
             written.decrypted.append(folder / name)
         elif driver or name not in todays_filters:  # otherwise the commit has it from before it was encrypted
             written.unavailable[folder / name] = "git cannot decrypt that version"
@@ -122,16 +128,6 @@ def _configured_filters(clone: Clone) -> set[str]:
 def _is_the_same(clone: Clone, name: str, blob: str, in_index: str, *, has_filter: bool) -> bool:
     """Return whether the working tree has the content of an object. Without a filter, git cannot see an edit."""
     return blob == (filtered_id(clone, name, clone.top / name) if has_filter else in_index)
-
-
-def _smudged(clone: Clone, name: str, blob: str, driver: str, folder: Path) -> bool:
-    with scratch_folder() as scratch:
-        try:
-            smudge_object(clone, name, blob, driver, scratch)
-        except TestkitError:
-            return False
-        shutil.copyfile(scratch / name, folder / name)
-    return True
 
 
 def _submodule(clone: Clone, commit: str, path: str, scratch: Path) -> Clone | None:

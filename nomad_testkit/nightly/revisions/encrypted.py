@@ -15,7 +15,6 @@ from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git.checkout import smudge_object
 from nomad_testkit.files.git.command import Clone, repository_of
 from nomad_testkit.files.git.secret_files import decrypted_among, filtered_id, raw_ids
-from nomad_testkit.files.scratch import scratch_folder
 
 
 class Ciphertext(TypedDict):
@@ -39,16 +38,13 @@ def ciphertext_of(today: Path, content: Path) -> Ciphertext:
 
 def decrypt(ciphertext: Ciphertext, today: Path, file: Path) -> bool:
     """Write an earlier version of a file of the checkout, and return whether git could. Raise OSError."""
-    if not (ciphertext["blob"] and ciphertext["filter"]):
+    blob, driver = ciphertext["blob"], ciphertext["filter"]
+    try:
+        clone, name = _place_of(today)
+    except TestkitError:
         return False
-    with scratch_folder() as scratch:
-        try:
-            clone, name = _place_of(today)
-            smudge_object(clone, name, ciphertext["blob"], ciphertext["filter"], scratch)
-        except TestkitError:
-            return False
-        file.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copyfile(scratch / name, file)
+    if not (blob and driver and smudge_object(clone, name, blob, driver, file)):
+        return False
     if today.exists():
         shutil.copymode(today, file)
     return True
