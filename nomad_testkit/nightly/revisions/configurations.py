@@ -6,7 +6,6 @@ Without AMIs, a file points to the last good one. With AMIs, each copy has the n
 from __future__ import annotations
 
 import glob
-import hashlib
 import json
 import re
 import shutil
@@ -27,18 +26,12 @@ from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.config.interface import published_modules
 from nomad_testkit.provision.terraform.config.module_tree import source_files
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
-from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import Settings
 
 T = TypeVar("T")
 
 _FACTS = "last-good.json"
 _UNTRACKED = ".untracked.json"
-
-
-def stored_name(name: str, target: str) -> str:
-    """Return the file name under which the state directory has something of a night's name on a target."""
-    return f"{target}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
 
 
 def copy_name(amis: Iterable[str]) -> str:
@@ -79,11 +72,6 @@ class Configurations:
     """The stored copies of one nightly run. Methods raise TestkitError."""
 
     folder: Path
-
-    @classmethod
-    def of(cls, name: str, target: str) -> Configurations:
-        """Return those of a night's name on a target."""
-        return cls(state_path() / "nights" / stored_name(name, target))
 
     def last_good(self) -> Path | None:
         """Return the directory of the configuration that passed last, or None."""

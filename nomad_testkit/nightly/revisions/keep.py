@@ -7,7 +7,7 @@ all of it: the tag on its last AMI or, without AMIs, the pointer to its configur
 from __future__ import annotations
 
 import shutil
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmi, last_good
@@ -35,7 +35,7 @@ def commit_night(night: Night, store: Store, progress: Progress) -> None:
         if not store.amis.attach(built[0], text):
             progress("the results do not fit into the AMI's tags, so a runner without state will test it again")
         # The lock does not reach other machines that use the account.
-        if newer := _ids(last_good(store.amis.every())) - _ids(last_good(store.earlier)):
+        if newer := _good_ids(store.amis.every()) - _good_ids(store.earlier):
             raise TestkitError(
                 f"another night of {store.name!r} has passed meanwhile, with {min(newer)}; run this one again"
             )
@@ -82,7 +82,7 @@ def delete_earlier(night: Night, store: Store) -> None:
     needed = {settings.from_ami, *settings.from_amis.values()}
     needed |= {text for one in night.examples for text in one.planned[0].settings.var.values()}
     if candidate.built and not night.is_releasable:
-        needed |= _ids(last_good(store.earlier)) | _ids(last_good(store.amis.every()))
+        needed |= _good_ids(store.earlier) | _good_ids(store.amis.every())
     for example in night.examples:
         _prune(example, store, needed, is_good=night.is_releasable)
     if night.is_releasable and candidate.is_new:
@@ -112,5 +112,5 @@ def _prune(example: ExampleRun, store: Store, needed: Collection[str | None], *,
     configurations.prune(given, candidate.configuration if is_good else None, *kept)
 
 
-def _ids(amis: Iterable[NightlyAmi]) -> set[str]:
-    return {ami.ami_id for ami in amis}
+def _good_ids(amis: Sequence[NightlyAmi]) -> set[str]:
+    return {ami.ami_id for ami in last_good(amis)}

@@ -16,7 +16,7 @@ from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import private_folder
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.preflight import Plan
-from nomad_testkit.nightly.revisions.configurations import Configurations, stored_name
+from nomad_testkit.nightly.revisions.configurations import Configurations
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.suite_record import row_in
 from nomad_testkit.nightly.revisions.versions import KnownVersions
@@ -60,8 +60,8 @@ class Store:
     """The places of one name on one target. A `row` names a further example. Methods raise TestkitError."""
 
     def __init__(self, name: str, settings: Settings, progress: Progress) -> None:
-        self.name, self._settings, self._progress = name, settings, progress
-        self._key = stored_name(name, settings.target)
+        self.name, self._progress = name, progress
+        self._key = f"{settings.target}-{checksum(name, 16)}"
         self.amis = NightlyAmis.of(settings, name, progress)
         self.versions = KnownVersions(state_path() / "versions" / self._key)
         self.red_night = state_path() / "versions" / f"{self._key}-red.json"
@@ -79,7 +79,7 @@ class Store:
         """Return the stored copies of an example."""
         if row:
             return Configurations(self.rows / row / "configurations")
-        return Configurations.of(self.name, self._settings.target)
+        return Configurations(state_path() / "nights" / self._key)
 
     def records(self, row: str = "") -> Records:
         """Return the stored records of an example."""
