@@ -7,7 +7,7 @@ from pathlib import Path
 
 from nomad_testkit.events import Progress
 from nomad_testkit.nightly.output.closing import closing_of
-from nomad_testkit.nightly.output.release import job_outputs
+from nomad_testkit.nightly.output.release import released_amis
 from nomad_testkit.nightly.output.remarks import audit_warnings
 from nomad_testkit.nightly.output.summary import Summary
 from nomad_testkit.report import github
@@ -43,7 +43,8 @@ def _annotation(failure: Objection) -> str:
 def write_job_outputs(summary: Summary) -> None:
     """Give later jobs the verdict, and the AMIs that may ship."""
     if os.environ.get("GITHUB_ACTIONS") == "true":
-        _append("GITHUB_OUTPUT", "".join(f"{name}={value}\n" for name, value in job_outputs(summary.night).items()))
+        outputs = {"passed": "true" if summary.night.passed else "false", **released_amis(summary.night)}
+        _append("GITHUB_OUTPUT", "".join(f"{name}={value}\n" for name, value in outputs.items()))
 
 
 def _append(variable: str, text: str) -> None:

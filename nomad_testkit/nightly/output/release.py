@@ -17,24 +17,17 @@ from nomad_testkit.provision.terraform.variables.values import Values
 def write_release(summary: Summary) -> None:
     """Write the files of a night whose AMIs may ship. Raise OSError."""
     night = summary.night
-    if night.is_releasable and night.first.candidate.amis:
+    if amis := released_amis(night):
         write_artifact(night.first.places.var_file, json.dumps(terraform_variables(night), indent=2) + "\n")
-        write_artifact(night.first.places.dotenv, dotenv(night))
+        write_artifact(night.first.places.dotenv, "".join(f"NIGHTLY_{name.upper()}={amis[name]}\n" for name in amis))
 
 
-def job_outputs(night: Night) -> dict[str, str]:
-    """Return the outputs of a CI job; only a night that may be released has AMIs among them."""
-    outputs = {"passed": "true" if night.passed else "false"}
-    if night.is_releasable and (amis := night.first.candidate.amis):
-        outputs |= {_variable(name): ami for name, ami in amis.items()}
-        outputs["amis"] = " ".join(amis.values())
-    return outputs
-
-
-def dotenv(night: Night) -> str:
-    """Return the AMIs as lines for GitLab's dotenv report."""
-    amis = {name: value for name, value in job_outputs(night).items() if name != "passed"}
-    return "".join(f"NIGHTLY_{name.upper()}={value}\n" for name, value in amis.items())
+def released_amis(night: Night) -> dict[str, str]:
+    """Return the AMIs as the outputs of a CI job; none unless the night may be released."""
+    amis = night.first.candidate.amis
+    if not (night.is_releasable and amis):
+        return {}
+    return {_variable(name): ami for name, ami in amis.items()} | {"amis": " ".join(amis.values())}
 
 
 def terraform_variables(night: Night) -> dict[str, str]:
