@@ -300,7 +300,7 @@ class Settings:
         False, read.switch, None, "bootstrap a Terraform cluster's ACLs if its user data does not"
     )
     other_hosts: tuple[str, ...] | None = setting_field(
-        None, read.groups, "GROUP,...", "groups in a Terraform configuration whose hosts are not part of the cluster"
+        None, read.GROUPS, "GROUP,...", "groups in a Terraform configuration whose hosts are not part of the cluster"
     )
     var_file: tuple[Path, ...] = setting_field(
         (),
@@ -319,7 +319,7 @@ class Settings:
     )
     allow_outside: tuple[str, ...] | None = setting_field(
         None,
-        read.names,
+        read.NAMES,
         "NAME,...",
         "what Terraform and Packer may do outside the run, by the names in their refusal, such as vault,local-exec",
     )

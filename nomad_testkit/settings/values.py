@@ -101,12 +101,10 @@ def ports(text: str) -> tuple[int, ...]:
     return tuple(map(int, parts))
 
 
-def groups(text: str) -> tuple[str, ...]:
-    """Parse names of groups of hosts."""
-    names = tuple(name.strip() for name in text.split(","))
-    if not all(re.fullmatch(r"[a-z0-9_]+", name) for name in names):
-        raise Wrong("names of groups with commas between them, such as vault,monitoring")
-    return names
+def list_of(pattern: str, expected: str) -> Parse:
+    """Return a parser of names with commas between them, each of which a pattern matches."""
+    name = matching(pattern, expected)
+    return lambda text: tuple(name(part.strip()) for part in text.split(","))
 
 
 def exists(path: Path) -> bool:
@@ -224,8 +222,8 @@ def jobs(text: str) -> Path:
 
 def job_check(text: str) -> tuple[str, Path]:
     """Read a job's id and the path of its script."""
-    job, _, path = matching(r"[^=]*[^=\s]\s*=.+", "JOB=FILE, such as backup=checks/backup.sh")(text).partition("=")
-    return job.strip(), file(path.strip())
+    job, path = assignment(r"[^=]*[^=\s]\s*=.+", "JOB=FILE, such as backup=checks/backup.sh")(text)
+    return job, file(path)
 
 
 def percent(text: str) -> float:
@@ -234,14 +232,8 @@ def percent(text: str) -> float:
     return float(text.strip(" %"))
 
 
-def names(text: str) -> tuple[str, ...]:
-    """Read names, with commas between them."""
-    parts = tuple(part.strip() for part in text.split(","))
-    if not all(re.fullmatch(r"[\w-]+(\.[\w-]+)*", part) for part in parts):
-        raise Wrong("names with commas between them, such as cloudflare,local-exec")
-    return parts
-
-
+GROUPS = list_of(r"[a-z0-9_]+", "names of groups with commas between them, such as vault,monitoring")
+NAMES = list_of(r"[\w-]+(\.[\w-]+)*", "names with commas between them, such as cloudflare,local-exec")
 PROVIDER_VERSION = assignment(
     r"\s*[A-Za-z][\w-]*\s*=[ 0-9<>=!~,.]*[0-9](-[\w.]+)?\s*", "NAME=VERSION, such as aws=4.67.0 or 'aws=~> 4.0'"
 )
