@@ -53,10 +53,10 @@ class Inquiry:
         try:
             if self.smallest and symptom.has_any_size:
                 # Fewer hosts may hide a failure or cause one, so only a difference between the versions counts.
-                result = self._on(self.trials.of(symptom, self.smallest, ready))
+                result = self._on(Bench(self.trials, symptom, self.smallest, ready))
                 if result.result in ("culprit", "suspects", "reproducible") or result.changes is not None:
                     return result
-            return self._on(self.trials.of(symptom, (), ready))
+            return self._on(Bench(self.trials, symptom, (), ready))
         except OutOfTimeError:
             return Investigation("inconclusive", "No culprit is proven: the time limit ended during the reruns.")
         except (TestkitError, OSError) as error:

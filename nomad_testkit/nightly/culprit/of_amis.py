@@ -19,6 +19,7 @@ from nomad_testkit.nightly.preflight import preflight, validated
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
 from nomad_testkit.nightly.session.suites import trial_options
+from nomad_testkit.plugin.night_request import TrialRequest
 from nomad_testkit.report.words import short
 from nomad_testkit.targets.embedded.imported import imported_images
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -50,7 +51,7 @@ def bisect_amis(request: Request, old: str, new: str, progress: Progress) -> Inv
             progress(f"recording how a cluster of {old} behaves")
             options.append(f"--nomad-baseline={_recorded(space, options, old)}")
         progress(f"testing {new} with the suites {', '.join(plan.suites)}")
-        ended = space.run([*options, f"--nomad-ami={new}", "--exitfirst"], None)
+        ended = space.run([*options, f"--nomad-ami={new}", "--exitfirst"], None, TrialRequest())
         if ended.report is None:
             raise TestkitError(f"{new} cannot be tested: {ended.why}")
         if not (failures := symptoms(ended.report, gate)):
@@ -69,7 +70,7 @@ def _recorded(space: Workspace, options: Sequence[str], ami: str) -> Path:
     """Deploy an AMI and return its record, so that a loss counts as a failure. Raise TestkitError."""
     file = space.folder / "baseline.json"
     own = [f"--nomad-ami={ami}", "-m", "compare", "-k", "", f"--nomad-new-baseline={file}"]
-    ended = space.run([*options, *own], None)
+    ended = space.run([*options, *own], None, TrialRequest())
     if not file.exists():
         why = "; ".join(test.headline for test in ended.report.tests) if ended.report else ended.why
         raise TestkitError(f"the old AMI has to work, but a cluster of {ami} cannot be recorded: {why}")

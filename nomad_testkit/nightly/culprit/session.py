@@ -20,15 +20,6 @@ from nomad_testkit.targets.embedded import imported
 
 
 @dataclass(frozen=True)
-class Mix:
-    """A layer above a stored AMI, which one session uses as an AMI."""
-
-    ami_id: str
-    layer: Path
-    below: str
-
-
-@dataclass(frozen=True)
 class Ended:
     """How a session has ended."""
 
@@ -60,20 +51,9 @@ class Workspace:
         finally:
             shutil.rmtree(folder, ignore_errors=True)
 
-    def run(
-        self,
-        options: Sequence[str],
-        seconds: float | None,
-        *,
-        test: str = "",
-        setup_only: bool = False,
-        longest_wait: float | None = None,
-        mixes: Sequence[Mix] = (),
-    ) -> Ended:
+    def run(self, options: Sequence[str], seconds: float | None, trial: TrialRequest) -> Ended:
         """Run the bundled suites, or one test of them. After Ctrl-C, wait for the clean-up and raise it."""
         with self.trial_folder() as folder, (folder / "log").open("wb") as log:
-            described = [(mix.ami_id, str(mix.layer), mix.below) for mix in mixes]
-            request = replace(self.request, trial=TrialRequest(test, setup_only, longest_wait, described))
             own = [
                 f"--nomad-artifacts={folder / 'artifacts'}",
                 f"--nomad-report={folder / 'report.html'}",
@@ -83,7 +63,7 @@ class Workspace:
             # The output would also annotate the night's job in GitHub Actions.
             tested = run_session(
                 [*options, *own],
-                request,
+                replace(self.request, trial=trial),
                 log=log,
                 seconds=seconds,
                 may_kill=self.is_embedded,

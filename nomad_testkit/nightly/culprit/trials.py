@@ -15,9 +15,10 @@ from nomad_testkit.amis.mix.shown import shown_name
 from nomad_testkit.errors import ImageError
 from nomad_testkit.files.git.secret_files import decrypted_digests
 from nomad_testkit.nightly.culprit.search import OutOfTimeError
-from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
+from nomad_testkit.nightly.culprit.session import Ended, Workspace
 from nomad_testkit.nightly.culprit.symptom import Gate, Key, Symptom, failed_in_setup, keys_of
 from nomad_testkit.nightly.request import ami_options, infrastructure_options
+from nomad_testkit.plugin.night_request import TrialRequest
 from nomad_testkit.report.words import format_duration
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.wait import Deadline
@@ -96,10 +97,6 @@ class Trials:
         )
         return tried
 
-    def of(self, symptom: Symptom, size: Sequence[str], ready_seconds: float | None) -> Bench:
-        """Return the trials of one test on one size of cluster; the night's cluster was ready in `ready_seconds`."""
-        return Bench(self, symptom, size, ready_seconds)
-
 
 @dataclass
 class Bench:
@@ -110,6 +107,7 @@ class Bench:
     size: Sequence[str]
     """The options for a smaller cluster than the night's."""
     ready_seconds: float | None
+    """How long a cluster takes; at first, the night's."""
     _sound_seconds: float | None = None
     _least_timeout: float = _LEAST_TIMEOUT
     _longest_wait: float | None = None
@@ -171,17 +169,17 @@ class Bench:
         return tried
 
     def _mixed(self, what: str, changes: Collection[Change], *options: str, is_added: bool) -> Tried:
-        versions, mixes = self.trials.versions, {}
+        versions, amis, mixes = self.trials.versions, {}, []
         with self.trials.workspace.trial_folder() as folder:
             for number, (role, difference) in enumerate(versions.differences.items()):
                 below, source = (difference.old, difference.new) if is_added else (difference.new, difference.old)
                 layer = folder / f"layer{number}"
                 write_layer(layer, below, source, [change for change in changes if change.role == role])
-                mixes[role] = Mix(imported.new_ami_id(), layer, (versions.old if is_added else versions.new)[role])
-            amis = {role: mix.ami_id for role, mix in mixes.items()}
-            return self._run(what, [*ami_options("ami", amis), *options], list(mixes.values()))
+                amis[role] = imported.new_ami_id()
+                mixes.append((amis[role], str(layer), (versions.old if is_added else versions.new)[role]))
+            return self._run(what, [*ami_options("ami", amis), *options], mixes)
 
-    def _run(self, what: str, subject: Sequence[str], mixes: Sequence[Mix] = ()) -> Tried:
+    def _run(self, what: str, subject: Sequence[str], mixes: Sequence[tuple[str, str, str]] = ()) -> Tried:
         trials, symptom, began = self.trials, self.symptom, time.monotonic()
         if trials.deadline.passed:
             raise OutOfTimeError
@@ -189,14 +187,8 @@ class Bench:
         options = [*trials.options, *self.size, *subject]
         if timeout < trials.timeout:
             options.append(f"--nomad-timeout={timeout:.0f}")
-        ended = trials.workspace.run(
-            options,
-            seconds,
-            test=symptom.test.nodeid,
-            setup_only=symptom.in_setup,
-            longest_wait=self._longest_wait,
-            mixes=mixes,
-        )
+        trial = TrialRequest(symptom.test.nodeid, symptom.in_setup, self._longest_wait, mixes)
+        ended = trials.workspace.run(options, seconds, trial)
         if ended.report is None and trials.deadline.passed:
             raise OutOfTimeError
         what += " on the smallest cluster" if self.size else ""

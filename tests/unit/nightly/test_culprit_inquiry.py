@@ -18,7 +18,7 @@ from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.of_night import investigate
 from nomad_testkit.nightly.culprit.repository import changes_since
-from nomad_testkit.nightly.culprit.session import Ended, Mix, Workspace
+from nomad_testkit.nightly.culprit.session import Ended, Workspace
 from nomad_testkit.nightly.culprit.symptom import Gate, symptoms
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output.screen import Screen
@@ -27,6 +27,7 @@ from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.session import launcher
+from nomad_testkit.plugin.night_request import TrialRequest
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.targets.embedded import imported
@@ -55,9 +56,11 @@ def report_of(*tests: TestRecord) -> RunReport:
 class Session:
     """What one trial was given."""
 
-    def __init__(self, options: Sequence[str], seconds: float, mixes: Sequence[Mix], **how: Any) -> None:
-        self.options, self.seconds, self.how = options, seconds, how
-        self._layers = {mix.ami_id: [mix.layer, imported.images_path() / mix.below / "root"] for mix in mixes}
+    def __init__(self, options: Sequence[str], seconds: float, trial: TrialRequest) -> None:
+        self.options, self.seconds, self.trial = options, seconds, trial
+        self._layers = {
+            ami: [Path(layer), imported.images_path() / below / "root"] for ami, layer, below in trial.mixes
+        }
 
     def given(self, option: str) -> list[str]:
         return [one.partition("=")[2] for one in self.options if one.startswith(f"--nomad-{option}=")]
@@ -85,8 +88,8 @@ class Night:
         self.behaves: Callable[[Session], TestRecord | None] = strict_fails
         self.sessions: list[Session] = []
 
-    def run(self, options: Sequence[str], seconds: float, mixes: Sequence[Mix] = (), **how: Any) -> Ended:
-        self.sessions.append(Session(options, seconds, mixes, **how))
+    def run(self, options: Sequence[str], seconds: float, trial: TrialRequest) -> Ended:
+        self.sessions.append(Session(options, seconds, trial))
         test = self.behaves(self.sessions[-1])
         return Ended(report_of(test)) if test else Ended(None, "it hangs")
 
@@ -107,7 +110,7 @@ def night(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Night:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
     made = Night(tmp_path)
-    monkeypatch.setattr(Workspace, "run", lambda _, *arguments, **how: made.run(*arguments, **how))
+    monkeypatch.setattr(Workspace, "run", lambda _, *arguments: made.run(*arguments))
     return made
 
 
@@ -136,12 +139,12 @@ def test_a_trial_that_may_hang_leaves_time_for_others(night: Night) -> None:
 def test_a_trial_waits_three_times_as_long_as_the_old_ami_needs(night: Night) -> None:
     night.behaves = lambda session: failed("a") if session.is_strict() else replace(PASSED, call_seconds=15)
     assert night.found(failed("a", seconds=180)).culprits == (UNIT,)
-    assert [session.how["longest_wait"] for session in night.sessions] == [None, 45, 45, 45]
+    assert [session.trial.longest_wait for session in night.sessions] == [None, 45, 45, 45]
 
 
 def test_a_test_that_fails_otherwise_in_less_time_gets_its_own_time(night: Night) -> None:
     def behaves(session: Session) -> TestRecord:
-        return failed("early" if session.how["longest_wait"] else "a") if session.is_strict() else PASSED
+        return failed("early" if session.trial.longest_wait else "a") if session.is_strict() else PASSED
 
     night.behaves = behaves
     assert night.found(failed("a", seconds=180)).culprits == (UNIT,)
@@ -154,7 +157,7 @@ def test_a_cause_that_shows_late_gets_the_time_that_it_took_in_the_night(night: 
 
     night.behaves = behaves
     assert night.found(replace(failed("a", seconds=0), setup_seconds=100)).culprits == (UNIT,)
-    assert all(session.how["setup_only"] for session in night.sessions)
+    assert all(session.trial.setup_only for session in night.sessions)
 
 
 @pytest.mark.parametrize(
@@ -193,7 +196,7 @@ def test_a_failure_that_the_culprit_has_hidden_is_reported(night: Night) -> None
 
 
 def test_a_flaky_test_gives_way_to_the_next_failure(night: Night) -> None:
-    night.behaves = lambda session: strict_fails(session) if session.how["test"] == PASSED.nodeid else PASSED
+    night.behaves = lambda session: strict_fails(session) if session.trial.test == PASSED.nodeid else PASSED
     found = night.found(failed("a"), failed("flaky", test="test_ami.py::test_b"))
     assert (found.culprits, found.details[-1].startswith("test_b: The failure is not reproducible")) == ((UNIT,), True)
 

@@ -11,7 +11,8 @@ import pytest
 from ami_trees import store_ami
 from eventually import eventually
 
-from nomad_testkit.nightly.culprit.session import Ended, Mix, workspace
+from nomad_testkit.nightly.culprit.session import Ended, workspace
+from nomad_testkit.plugin.night_request import TrialRequest
 from nomad_testkit.targets.embedded import imported
 
 TEST = "test_cluster.py::test_agents_reload[colocated]"
@@ -42,8 +43,9 @@ def pytest_collection_finish(session):
 """
 SEARCH = f"""
 from nomad_testkit.nightly.culprit.session import workspace
+from nomad_testkit.plugin.night_request import TrialRequest
 with workspace("embedded", print) as space:
-    space.run([], None, test={TEST!r})
+    space.run([], None, TrialRequest({TEST!r}))
 """
 
 
@@ -66,12 +68,12 @@ def test_a_trial_runs_one_test_on_a_mix_and_leaves_no_trace(
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", "summary.md")
     below = store_ami({})
     with workspace("embedded", print) as space:
-        mix = Mix(imported.new_ami_id(), space.folder, below)
-        ended = space.run([], None, test=TEST, setup_only=setup_only, mixes=[mix])
+        mix = imported.new_ami_id()
+        ended = space.run([], None, TrialRequest(TEST, setup_only, mixes=[(mix, str(space.folder), below)]))
     assert ended.report, ended.why
     assert [(test.nodeid, test.outcome) for test in ended.report.tests] == [(TEST, outcome)]
     root = imported.images_path() / below / "root"
-    assert json.loads(Path("seen.json").read_text())[mix.ami_id] == [str(space.folder), str(root)]
+    assert json.loads(Path("seen.json").read_text())[mix] == [str(space.folder), str(root)]
     assert files() == {"seen.json", "ended"}
     assert ended.report.clusters
     assert not list((tmp_path / "state").glob("history*"))
@@ -83,19 +85,19 @@ def test_a_trials_test_waits_no_longer_than_it_may() -> None:
     with Path("conftest.py").open("a") as file:
         file.write(MEASURES)
     with workspace("embedded", print) as space:
-        space.run([], None, test=TEST, longest_wait=30)
+        space.run([], None, TrialRequest(TEST, longest_wait=30))
     assert float(Path("remaining").read_text()) <= 30
 
 
 def test_a_session_without_a_verdict_says_why() -> None:
     with workspace("embedded", print) as space:
-        assert "found 'none', expected" in space.run(["--nomad-servers=none"], None).why
+        assert "found 'none', expected" in space.run(["--nomad-servers=none"], None, TrialRequest()).why
 
 
 def test_a_trial_that_hangs_is_interrupted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HANGS", "3600")
     with workspace("embedded", print) as space:
-        assert space.run([], 1, test=TEST) == Ended(None, "it did not end in 1 s")
+        assert space.run([], 1, TrialRequest(TEST)) == Ended(None, "it did not end in 1 s")
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
