@@ -36,8 +36,10 @@ def judge_example(example: ExampleRun) -> Verdict:
         # One acceptance covers all that only says again that the base cannot be deployed.
         gaps = tuple(one.id for one in start.gaps)
         results = [replace(one, follows=gaps) if one.kind == STEP and not one.is_fatal else one for one in results]
-        results += _deselected(example)
     verdict = judge(report.planned, results, earlier, example.acceptances, utc_today())
+    # A new failure may have stopped the session, but a known one is no reason to leave tests out.
+    if start.origin == "base" and (verdict.passed or report.outcome == "passed") and (lost := _deselected(example)):
+        verdict = judge(report.planned, [*results, *lost], earlier, example.acceptances, utc_today())
     if left := {test.nodeid for test in report.tests if test.is_left}:  # an acceptance may be for one of them
         return replace(verdict, spent=[], excused=[one for one in verdict.excused if left.isdisjoint(one.tests)])
     return verdict
@@ -47,10 +49,7 @@ def _deselected(example: ExampleRun) -> list[Result]:
     """List the tests that ran on the base, and that the branch leaves out. Its night could release nothing."""
     report, request, baseline = example.report, example.request, example.start.baseline
     # The base has run with the same command line, unlike the night that wrote the repository's file.
-    is_users_choice = (request.suites or request.pytest_options) and baseline.file == example.planned[
-        0
-    ].settings.baseline
-    if is_users_choice or report.outcome != "passed":
+    if (request.suites or request.pytest_options) and baseline.file == example.planned[0].settings.baseline:
         return []
     left_out = set(report.planned) - {test.subject for test in report.tests}
     lost = [one for one in baseline.results if one.kind == TEST and one.subject in left_out]

@@ -71,7 +71,7 @@ class Sessions:
         save(self.meanwhile)
         tested = nights.run_session(options, quiet=quiet)
         if "deselected" in files:
-            return replace(tested, report=replace(tested.report, tests=tested.report.tests[1:]))
+            tested = replace(tested, report=replace(tested.report, tests=tested.report.tests[1:]))
         return replace(tested, status=1, report=replace(tested.report, outcome="failed")) if nights.tests else tested
 
     @property
@@ -353,3 +353,9 @@ def test_a_night_that_writes_the_repositorys_baseline_is_reused(nights, sessions
     on_main({})
     review({"infra/boot.sh": "second"})
     assert sessions.versions == ["first", "second"]
+
+
+def test_an_inherited_failure_does_not_hide_a_deselected_test():
+    on_main({"infra/outage": "down"})
+    found = review({"infra/deselected": ""}, exits=1)
+    assert [one["key"] for one in found["losses"]] == ["test_a::test_a"]
