@@ -42,9 +42,10 @@ def _read_failures(file: Path) -> tuple[list[tuple[str, Result]], str]:
     """List each with the name of its example, and return the checksum of the file too."""
     try:
         content = file.read_bytes()
+        facts = json.loads(content)
         failures = [
             (str(failure.get("example", "")), _result(one, failure))
-            for failure in json.loads(content)["failures"]
+            for failure in facts["failures"]
             for one in failure["results"]
         ]
     except OSError as error:
@@ -53,6 +54,8 @@ def _read_failures(file: Path) -> tuple[list[tuple[str, Result]], str]:
     except (KeyError, TypeError, ValueError, RecursionError) as error:
         found = f"no {error}" if isinstance(error, KeyError) else error
         raise UsageError(f"{file}: expected the night.json of release 0.7 or later, found {found}") from error
+    if "missing" in facts and "not_judged" not in facts:  # release 0.7 wrote it, and its entries have no checksum
+        return failures, ""
     return failures, hashlib.sha256(content).hexdigest()[:8]
 
 
