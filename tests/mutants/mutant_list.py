@@ -462,6 +462,12 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("nightly/review/mode.py", "cli_review::test_a_review_keeps_the_nights_files_and_a_refused_one_changes_nothing"): [
         ("ReviewMode.begin", "may_write = False", "may_write = True"),
     ],
+    ("nightly/review/mode.py", "cli_review::test_an_untested_base_excuses_no_failed_rollout"): [
+        ("_may_repeat_rollout", " and not example.start.gaps", "")
+    ],
+    ("nightly/review/rule.py", "review_inputs::test_a_script_that_was_not_read_may_name_any_document"): [
+        ("Rule.parts_with", " or self._has_unread_scripts", "")
+    ],
     ("nightly/review/reverts.py", "cli_review::test_reverting_what_made_the_nights_red_needs_no_acceptance"): [
         ("only_undoes", "not edits <=", "False and"),
     ],

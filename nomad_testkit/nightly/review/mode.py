@@ -176,7 +176,7 @@ class ReviewMode(Mode):
                 if not example.planned[1].versions:
                     self._validate(example)  # an invalid configuration is bad input, as in a night
             # That session has today's settings, so they have to be the base's.
-            elif _has_failed_after_the_plan(example) and self._review.change.has_same_tests:
+            elif _may_repeat_rollout(example) and self._review.change.has_same_tests:
                 self.screen.step("base", "rolling it out over itself, to see whether that fails too")
                 tests = roll_start(example, self.screen).require_verdict().tests
                 known = example.inherited = dict(example.inherited)
@@ -226,6 +226,7 @@ def _refuse_another_start(settings: Settings) -> None:
             raise UsageError(f"{source}: a review starts from its base; leave it out, or choose another with --base")
 
 
-def _has_failed_after_the_plan(example: ExampleRun) -> bool:
+def _may_repeat_rollout(example: ExampleRun) -> bool:
     failed = {test.subject for test in example.report.tests if test.bundled_module == ROLLOUT.name and test.bad}
-    return bool(failed and example.start.configuration) and UPGRADE not in failed
+    # An untested base has the branch's AMIs, so its rollout would excuse their faults.
+    return bool(failed and example.start.configuration) and UPGRADE not in failed and not example.start.gaps

@@ -359,3 +359,9 @@ def test_an_inherited_failure_does_not_hide_a_deselected_test():
     on_main({"infra/outage": "down"})
     found = review({"infra/deselected": ""}, exits=1)
     assert [one["key"] for one in found["losses"]] == ["test_a::test_a"]
+
+
+def test_an_untested_base_excuses_no_failed_rollout(nights):
+    on_main({"infra/outage": "long"})
+    nights.builds = [None, *[TestkitError("no such package")] * 2]
+    assert subjects(review({"packer/a.pkr.hcl": "# new"}, exits=1)) == ["b", "the base"]
