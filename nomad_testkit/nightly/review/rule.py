@@ -61,7 +61,9 @@ class Rule:
 
         self._scripts = Reach(top)  # CI may run any of them before a night
         scripts = [name for name, entry in files.items() if entry.startswith("100755") or _SCRIPT.search(name)]
-        for name in sorted((one for one in scripts if not self.ignores(one)), key=self._distance)[:_MOST_SCRIPTS]:
+        scripts = sorted((one for one in scripts if not self.ignores(one)), key=self._distance)
+        self._has_unread_scripts = len(scripts) > _MOST_SCRIPTS
+        for name in scripts[:_MOST_SCRIPTS]:
             self._scripts.add_mentions(top / name, self._here)
 
     def parts_with(self, name: str, entry: str = "") -> set[str]:
@@ -75,7 +77,7 @@ class Rule:
         if TEMPLATE in readers or entry.startswith(("120000", "160000")):  # a link or a submodule may be anything
             return everything
         if DOCUMENT.search(name):
-            return everything if readers or self._scripts.names(name) else set()
+            return everything if readers or self._scripts.names(name) or self._has_unread_scripts else set()
         is_plain = name.endswith(_TERRAFORM) or (readers and self._is_job_or_of_a_module(name, readers))
         if not is_plain or self._scripts.names_itself(name):
             return everything

@@ -13,7 +13,7 @@ from nomad_testkit.files.git import git
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.review import tree
+from nomad_testkit.nightly.review import rule, tree
 from nomad_testkit.nightly.review.inputs import Change, repository_for
 from nomad_testkit.results.result import id_of
 
@@ -246,3 +246,10 @@ def test_line_ends_that_git_converts_are_no_change():
     git(Path(), "config", "core.autocrlf", "true")
     Path("infra/boot.sh").write_bytes(b"a\r\n")
     assert changed() == ""
+
+
+def test_a_script_that_was_not_read_may_name_any_document(monkeypatch):
+    monkeypatch.setattr(rule, "_MOST_SCRIPTS", 1)
+    on_main({"a.sh": "", "b.sh": ""})
+    save({"README.md": ""})
+    assert changed() == ALL
