@@ -36,7 +36,7 @@ def project_of(root: Path, ini: str, line: str, *more: str) -> Project:
 def test_nearly_every_ini_key_is_an_option() -> None:
     options = {name for option in main.commands["nightly"].params for name in option.opts}
     without = {key for key, setting in KEYS.items() if option_of(setting) not in options}
-    assert without == {"nomad_attach", "nomad_keep", "nomad_audit_waivers"}
+    assert without == {"nomad_attach", "nomad_keep", "nomad_audit_waivers", "nomad_review_ignore"}
 
 
 @pytest.mark.parametrize("name", ["--infrastructure", "--example"])

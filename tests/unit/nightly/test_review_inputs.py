@@ -125,8 +125,8 @@ def test_a_file_calls_for_everything_unless_it_is_known_not_to(files, names):
     on_main(files)
     deleted = repository().rule
     save(dict.fromkeys(expected, "# new"))
-    for rule in (deleted, repository().rule):
-        assert {name: " ".join(sorted(rule.parts_with(name))) for name in expected} == expected
+    for each in (deleted, repository().rule):
+        assert {name: " ".join(sorted(each.parts_with(name))) for name in expected} == expected
 
 
 def test_the_files_and_settings_that_call_for_a_build_are_listed():

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from nomad_testkit.plugin.options import FOR_USERS, INTERNAL, REFERENCE
-from nomad_testkit.settings.ini_files import KEYS, WAIVERS
+from nomad_testkit.settings.ini_files import KEYS, REVIEW_IGNORE, WAIVERS
 
 MOST_LINES = 280
 """What the plugin may add to the help of everyone who installs it, at 80 columns."""
 ROOT = Path(__file__).parents[3]
-SETTINGS = [setting for key, setting in KEYS.items() if key != WAIVERS]
+SETTINGS = [setting for key, setting in KEYS.items() if key not in (WAIVERS, REVIEW_IGNORE)]
 METAVARS = {one.option: one.metavar for one in SETTINGS} | {one.option: one.metavar for one in (*FOR_USERS, *INTERNAL)}
 
 

@@ -200,7 +200,7 @@ def test_a_value_of_a_resource_that_is_gone_keeps_its_name(tmp_path: Path) -> No
 def test_a_loss_has_the_value_that_release_0_7_has_stored(tmp_path: Path) -> None:
     old = granted(tmp_path, 1, ["{key_a}", "{key_b}", "{bucket}/*"])
     (loss,) = compare_views(old, granted(tmp_path, 2)).losses
-    assert loss.result().values == ("is gone, was allowed on key/<id>, uploads<time>/*",)
+    assert loss.result().sentences == ("is gone, was allowed on key/<id>, uploads<time>/*",)
 
 
 @pytest.mark.parametrize(
