@@ -58,6 +58,11 @@ def places_of(roles: Mapping[str, Sequence[str]]) -> dict[str, str]:
     return {group: _GENERATED.sub("#", place) for group, place in places.items()}
 
 
+def roles_or_name(place: str) -> str:
+    """Return a place as baselines, and the acceptances of release 0.7, have stored it."""
+    return place.rpartition("/")[2]
+
+
 def located(result: Result, places: Mapping[str, str]) -> Result:
     """Add the places of its hosts to a result's values, so that an acceptance covers no other group, nor more hosts.
 
@@ -74,7 +79,7 @@ def located(result: Result, places: Mapping[str, str]) -> Result:
         if result.kind == FINDING and result.is_loss:  # a baseline does not record how many hosts have it
             share = "some of "
         values += [f"on {share}{place}: {value}" for value in result.values]
-        sentences += [f"on {place.rpartition('/')[2]}: {value}" for value in result.masked_values]
+        sentences += [f"on {roles_or_name(place)}: {value}" for value in result.masked_values]
     return replace(result, values=tuple(values), sentences=tuple(sentences))
 
 

@@ -13,7 +13,7 @@ from nomad_testkit.baseline.wording import general, safe_key
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import HostError, WaitTimeout
 from nomad_testkit.files.scripts import parse_properties, script
-from nomad_testkit.results.values import places_of
+from nomad_testkit.results.values import places_of, roles_or_name
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -36,8 +36,9 @@ def run_timers(cluster: Cluster) -> Facts:
     facts = {}
     with target.ec2.closed():
         for group, host in hosts.items():
+            place = roles_or_name(places.get(group, group))
             for service in sorted(services[host]):
-                facts[f"{safe_key(general(service))} on {places.get(group, group)}"] = _run(host, service)
+                facts[f"{safe_key(general(service))} on {place}"] = _run(host, service)
     return facts
 
 
