@@ -38,7 +38,8 @@ def judge_example(example: ExampleRun) -> Verdict:
         results = [replace(one, follows=gaps) if one.kind == STEP and not one.is_fatal else one for one in results]
     verdict = judge(report.planned, results, earlier, example.acceptances, utc_today())
     # A new failure may have stopped the session, but a known one is no reason to leave tests out.
-    if start.origin == "base" and (verdict.passed or report.outcome == "passed") and (lost := _deselected(example)):
+    has_finished = verdict.passed or report.outcome == "passed"
+    if has_finished and example.request.base is not None and (lost := _deselected(example)):
         verdict = judge(report.planned, [*results, *lost], earlier, example.acceptances, utc_today())
     if left := {test.nodeid for test in report.tests if test.is_left}:  # an acceptance may be for one of them
         return replace(verdict, spent=[], excused=[one for one in verdict.excused if left.isdisjoint(one.tests)])
@@ -48,8 +49,9 @@ def judge_example(example: ExampleRun) -> Verdict:
 def _deselected(example: ExampleRun) -> list[Result]:
     """List the tests that ran on the base, and that the branch leaves out. Its night could release nothing."""
     report, request, baseline = example.report, example.request, example.start.baseline
-    # The base has run with the same command line, unlike the night that wrote the repository's file.
-    if (request.suites or request.pytest_options) and baseline.file == example.planned[0].settings.baseline:
+    # The base has run with the same command line, unlike a night.
+    is_of_a_night = example.start.origin != "base" or baseline.file == example.planned[0].settings.baseline
+    if is_of_a_night and (request.suites or request.pytest_options):
         return []
     left_out = set(report.planned) - {test.subject for test in report.tests}
     lost = [one for one in baseline.results if one.kind == TEST and one.subject in left_out]

@@ -91,7 +91,7 @@ def run_base_night(review: Review, first: ExampleRun, checkout: Path, amis: Mapp
     options = [*moved(request.pytest_options), *places.options(), f"--nomad-target={project.settings.target}"]
     own = Request(request.night_name(), request.suites, settings, options, verbose=True, culprit_seconds=0)
     run_task(Task(replace(own, as_base=review.change.of_base, reused=amis), folder, environ), screen)
-    return _fatal_failure(places.facts)
+    return _fatal_failure(places.facts).replace(f"{checkout}/", "")
 
 
 def run_task(task: Task, screen: Screen) -> None:

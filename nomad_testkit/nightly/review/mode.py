@@ -129,7 +129,8 @@ class ReviewMode(Mode):
         """Return the base, whose failures the example inherits."""
         version, candidate = self._review.version, example.candidate
         if self._red:
-            example.inherited = self._red.failures.get(example.name, {})
+            if self._red.commit == self._base.commit:  # or else a later commit may have fixed them
+                example.inherited = self._red.failures.get(example.name, {})
             return last_good_night(self.night, example, self.nights)
         if version is None:
             return self._untested_base(example)

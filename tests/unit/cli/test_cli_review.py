@@ -224,6 +224,7 @@ def test_a_base_that_cannot_be_tried_fails_closed(monkeypatch):
     on_main({"pytest.ini": f"{INI}nomad_clients = many\n"})
     (failure,) = review({"pytest.ini": INI}, exits=1)["failures"]
     assert ("cannot be tested" in failure["cause"], "many" in failure["cause"], bool(failure["accept"])) == (True,) * 3
+    assert "/pytest.ini" not in failure["cause"]  # its checkout is gone by now
 
 
 def test_a_base_from_before_init_gets_todays_settings(nights):
@@ -345,6 +346,24 @@ def test_reverting_what_made_the_nights_red_needs_no_acceptance(nights, bad):
     answer = review(revert)
     assert (answer["review"]["revert"], answer["from_ami"], nights.old_user_data) == (True, good["ami"], ["first"])
     assert not review({"infra/boot.sh": "more than a revert"}, exits=1)["review"]["revert"]
+
+
+@pytest.mark.parametrize(("is_fixed", "exits"), [(False, 0), (True, 1)])
+def test_a_revert_inherits_only_the_failures_of_its_own_base(nights, is_fixed, exits):
+    nights.night(True)
+    on_main({"infra/defect": "slow", "infra/class": "big"})
+    nights.lost()
+    if is_fixed:
+        on_main({"infra/boot.sh": "a workaround that needs the new class"})
+    assert review({"infra/class": "web"}, exits=exits)["review"]["revert"]
+
+
+def test_a_revert_cannot_leave_out_a_test(nights):
+    nights.night(True)
+    on_main({"infra/defect": "slow", "infra/deselected": ""})
+    nights.lost()
+    answer = review({"infra/defect": None}, exits=1)
+    assert (answer["review"]["revert"], subjects(answer)) == (True, ["test_a::test_a"])
 
 
 def test_a_night_that_writes_the_repositorys_baseline_is_reused(nights, sessions):
