@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
@@ -72,6 +73,9 @@ def may_lose_grant(old: Record, new: Record, differences: Sequence[Difference]) 
     # A loss without an old value is an exposure.
     if any(one.is_loss and one.old and one.section in (OBSERVATION, *_cloud_sections(old, new)) for one in differences):
         return True
+    # The cloud's view has one peer for all security groups but the hosts', so it misses a swap of two.
+    if _uses_of_groups(old) - _uses_of_groups(new):
+        return True
     uncovered = _uncovered(old) | _uncovered(new)
     uncovered |= {one.section for one in differences if one.key == MOVED and f"{RESOURCE} {one.old}" in uncovered}
     created = [one.section for one in differences if one.key == "the resource" and one.new]
@@ -84,6 +88,10 @@ def may_lose_grant(old: Record, new: Record, differences: Sequence[Difference]) 
         elif one.old or one.key.split()[-1] not in ("ingress", "egress", "listener"):  # more of these deny nothing
             return True
     return False
+
+
+def _uses_of_groups(record: Record) -> Counter[str]:
+    return Counter(re.findall(r"<[^<>]*aws_security_group\.[^<>]*>", str(_resources(record))))
 
 
 def _uncovered(record: Record) -> set[str]:

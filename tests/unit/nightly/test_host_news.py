@@ -160,6 +160,13 @@ def test_a_grant_that_the_cloud_does_not_show_may_be_lost(changes, may_be_lost):
     assert affects_hosts(deployment(), deployment(changes)) == may_be_lost
 
 
+def test_a_rule_for_another_foreign_security_group_may_lose_a_grant():
+    def open_to(peer):
+        return deployment({"aws_security_group.hosts": {"ingress": [f"{{groups=<aws_security_group.{peer}>}}"]}})
+
+    assert affects_hosts(open_to("balancer"), open_to("db"))
+
+
 def test_a_role_that_was_never_readable_is_no_evidence():
     unseen = {"role": "denied"}
     assert affects_hosts(deployment({}, unseen), deployment({"aws_iam_policy.hosts": {"policy": ["b"]}}, unseen))
