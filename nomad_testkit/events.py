@@ -121,6 +121,8 @@ class JobEvent:
     """How it has failed, without what differs between deployments."""
     reached: Mapping[str, bool] = field(default_factory=dict)
     """Whether other hosts reach each of its ports; empty after a change, which requires that itself."""
+    extent: int = 1
+    """If it fails, how many of its allocations or ports do."""
 
     @property
     def is_judged(self) -> bool:

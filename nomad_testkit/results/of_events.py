@@ -26,6 +26,8 @@ def of_job(event: JobEvent) -> list[Result]:
     if event.failed:
         failures = event.failures or [value_of(event.cause)]
         values = tuple(f"{when}: {item}" for failure in failures for item in _items(failure, event.cause))
+        if event.extent > 1:
+            values += (f"{when}: <{event.extent} +0%> allocations or ports fail",)
         sentences = tuple(f"{when}: {failure}" for failure in failures)
         cause = f"the job {event.job} fails {when}: {event.cause}"
         return [Result(JOB, event.job, FAILED, cause, values=values, sentences=sentences)]

@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_network
 from itertools import chain
 from typing import Any
 
@@ -161,7 +163,8 @@ def _by_requests(old: Facts, new: Facts) -> tuple[dict[str, Delta], list[AccessR
     actions = {action.lower(): action for one in statements for action in _mentioned(one, "Action")}
     deltas, all_lost, all_gained = {}, [], []
     for action in actions.values():
-        requests = _requests(action, [one for one in statements if is_about(one, action)])
+        own = [one for one in statements if is_about(one, action)]
+        requests = _requests(action, own)
         before, now = ([one for one in requests if _allows(facts, one)] for facts in (old, new))
         lost, gained = [one for one in before if one not in now], [one for one in now if one not in before]
         on_everything = [one for one in gained if _ALL_RESOURCES.fullmatch(one.resource) and not one.context]
@@ -169,6 +172,8 @@ def _by_requests(old: Facts, new: Facts) -> tuple[dict[str, Delta], list[AccessR
         if "*" in action:
             wide = gained
         if lost or gained:
+            # A narrower network may begin with the same address, so an item has both ends of the one that is left.
+            now += [one for one in _requests(action, own, _last_address) if one not in now and _allows(new, one)]
             detail, items = _WILDCARD if wide else "", tuple(_items(lost, wide, now))
             deltas[action.lower()] = Delta(action, _in_words(lost), _in_words(gained), bool(items), detail, items)
         all_lost += lost
@@ -227,21 +232,33 @@ def _joined(texts: Iterable[object]) -> str | None:
     return "; ".join(dict.fromkeys(str(text) for text in texts if text)) or None
 
 
-def _requests(action: str, statements: Sequence[Json]) -> list[AccessRequest]:
+def _first_address(block: str) -> str:
+    return block.partition("/")[0]
+
+
+def _last_address(block: str) -> str:
+    with suppress(ValueError):  # it is masked
+        return str(ip_network(block, strict=False)[-1])
+    return _first_address(block)
+
+
+def _requests(
+    action: str, statements: Sequence[Json], address_in: Callable[[str], str] = _first_address
+) -> list[AccessRequest]:
     resources = sorted({resource for one in statements for resource in _mentioned(one, "Resource")})
     contexts: list[Mapping[str, Sequence[str]]] = [{}]
     for statement in statements:
-        contexts += [context for context in _contexts(statement) if context not in contexts]
+        contexts += [context for context in _contexts(statement, address_in) if context not in contexts]
     return [AccessRequest(action, resource, context) for resource in resources for context in contexts]
 
 
-def _contexts(statement: Json) -> Iterator[dict[str, list[str]]]:
+def _contexts(statement: Json, address_in: Callable[[str], str]) -> Iterator[dict[str, list[str]]]:
     """Yield a context for each value in a statement's conditions, with values that meet its other conditions."""
     wanted, usual = [], {}
     for operator, keys in statement.get("Condition", {}).items():
         for key, values in keys.items():
             for value in listed(values):
-                example = value.partition("/")[0] if "IpAddress" in operator else value
+                example = address_in(value) if "IpAddress" in operator else value
                 wanted.append((key, example))
                 if "Not" not in operator and (operator, value) != ("Null", "true"):
                     usual[key] = [example]

@@ -135,10 +135,10 @@ class Traffic:
         if self.undrained and not self.lost:
             seen = f"hosts of {self.service} were taken away without a drain, although {seen}"
         if lines:
-            # Without a drain, it is luck whether a request is lost.
-            value = "hosts are not drained" if self.undrained else "requests are lost"
-            percent = max(2, round(100 * self.lost / self.sent))  # a smaller share varies too much
-            item = value if self.undrained else f"{value}: up to <{percent} +100%> in 100"
+            # A share below the floor varies too much. Without a drain, it is luck whether any request is lost.
+            value, floor = ("hosts are not drained", 15) if self.undrained else ("requests are lost", 2)
+            percent = max(floor, round(100 * self.lost / self.sent))
+            item = f"{value}: up to <{percent} +100%> in 100 requests"
             raise with_results(
                 CheckFailed(seen), [Result(CHECK, "Traffic", FAILED, values=(item,), sentences=(value,))]
             )

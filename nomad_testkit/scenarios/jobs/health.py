@@ -53,6 +53,12 @@ def why_unhealthy(cluster: Cluster, job: Job, alloc: ParsedAllocation, instances
     return why
 
 
+def count_unhealthy(job: Job, allocations: Sequence[ParsedAllocation], instances: Sequence[ServiceInstance]) -> int:
+    """Count the allocations whose services are not healthy."""
+    own = {alloc.id: [one for one in instances if one.allocation == alloc.id] for alloc in allocations}
+    return sum(bool(unhealthy(job.spec, alloc.group, own[alloc.id])) for alloc in allocations)
+
+
 def unhealthy(spec: Json, group_name: str, instances: Sequence[ServiceInstance]) -> str:
     """Judge the instances of one allocation.
 

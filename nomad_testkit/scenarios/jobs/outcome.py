@@ -43,5 +43,7 @@ class Outcome:
     """Whether it is not judged because this machine was too busy to start it."""
     failures: tuple[str, ...] = ()
     """How it has failed, without what differs between deployments."""
+    extent: int = 1
+    """How many of its allocations or ports fail."""
     ports: frozenset[str] = frozenset()
     """One name for each port that it listens on."""

@@ -26,7 +26,7 @@ from nomad_testkit.scenarios.jobs import pages, placement
 from nomad_testkit.scenarios.jobs.busy import why_too_busy
 from nomad_testkit.scenarios.jobs.calls import Calls, call_job
 from nomad_testkit.scenarios.jobs.crashes import CRASHES, Crashes, without_intended_exits
-from nomad_testkit.scenarios.jobs.health import instances_of, why_unhealthy
+from nomad_testkit.scenarios.jobs.health import count_unhealthy, instances_of, why_unhealthy
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome, State
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -161,8 +161,10 @@ class Proof:
         self._up_since = None
         self._falls_short(seen, now, stuck=stuck, state=state)
 
-    def _falls_short(self, seen: str, now: float, *, stuck: bool = False, state: State = FAILS) -> None:
-        self.outcome = Outcome(state, seen)
+    def _falls_short(
+        self, seen: str, now: float, *, stuck: bool = False, state: State = FAILS, extent: int = 1
+    ) -> None:
+        self.outcome = Outcome(state, seen, extent=extent)
         if not stuck:
             self._stuck_since = None
         elif not self._stuck_since:
@@ -228,7 +230,7 @@ class Proof:
         required = self.before.responding if self.before else ()
         calls = call_job(self.cluster, self.job, state, instances, required, rules)
         if calls.defects:
-            self._falls_short("; ".join(calls.defects[:2]), now, stuck=calls.has_cause)
+            self._falls_short("; ".join(calls.defects[:2]), now, stuck=calls.has_cause, extent=len(calls.defects))
             return
         if self.before:
             answers = pages.ask(self.before.pages, calls.listeners)
@@ -255,7 +257,11 @@ class Proof:
             if why := why_unhealthy(self.cluster, self.job, alloc, instances):
                 # The job's own healthy_deadline says how slowly it may start.
                 status = self.job.nomad.get(f"/v1/allocation/{alloc.id}").get("DeploymentStatus") or {}
-                self._falls_short(f"{alloc.name} on {alloc.node}: {why}", now, stuck=status.get("Healthy") is False)
+                seen, extent = (
+                    f"{alloc.name} on {alloc.node}: {why}",
+                    count_unhealthy(self.job, state.running, instances),
+                )
+                self._falls_short(seen, now, stuck=status.get("Healthy") is False, extent=extent)
                 if not alloc.intended_exits.restarts:  # after each of those its checks fail for a moment
                     self._up_since = None
                 return False
@@ -327,7 +333,8 @@ class Proof:
             for output in failed_outputs(self.job.nomad, self.job.allocations())[:1]:
                 seen += f"; its task {output.task} wrote: {output.cause}"
                 failure += f" (output {digest(value_of(output.cause))})"
-        return Outcome(FAILS, seen, failures=(failure,))
+        extent = max(self.outcome.extent, _count_failing(self._state) if self._state else 0)
+        return Outcome(FAILS, seen, failures=(failure,), extent=extent)
 
     def _how_it_fails(self) -> str:
         """A task's event is the same in each round of a crash loop, whereas the job's state is not."""
@@ -342,6 +349,12 @@ def _unfinished(state: JobState) -> list[ParsedAllocation]:
     """List the allocations of the job's version that should run, and have not completed."""
     current = [alloc for alloc in state.allocations if alloc.version == state.version]
     return [alloc for alloc in current if alloc.desired == "run" and not alloc.complete]
+
+
+def _count_failing(state: JobState) -> int:
+    """Count the allocations that have crashed or do not run; a replacement counts as one with its predecessors."""
+    down = [alloc for alloc in _unfinished(state) if alloc.troubled or not alloc.running]
+    return len({(alloc.name, alloc.node_id if state.everywhere else "") for alloc in down})
 
 
 def _run_quietly(allocations: Sequence[ParsedAllocation]) -> bool:

@@ -93,6 +93,7 @@ class Row:
             warnings=tuple(map(line, self.warnings if change else own.warnings or ())),
             runs_only_once=self.runs_only_once,
             failures=last.failures,
+            extent=last.extent,
             reached={}
             if change
             else {

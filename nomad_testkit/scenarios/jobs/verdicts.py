@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.retries import once_started
@@ -262,7 +263,7 @@ class ProvedJobs:
     def _prove_again(self, rows: Sequence[Row], when: str = "") -> None:
         for row, outcome in self._proved(rows):
             stands = outcome.state == WORKS or outcome.runs_long or outcome.is_machine_busy
-            row.after = outcome if stands else Outcome(FAILS, when + outcome.seen, failures=outcome.failures)
+            row.after = outcome if stands else replace(outcome, state=FAILS, seen=when + outcome.seen)
 
     def _look_for_markers(self, row: Row) -> None:
         assert row.watched is not None

@@ -83,17 +83,18 @@ def test_a_step_around_the_traffic_counts_and_so_does_the_state_at_the_end(clust
     assert requests.losses[-1].step == "outer"
 
 
-def test_an_accepted_loss_covers_no_much_larger_share() -> None:
+@pytest.mark.parametrize(("undrained", "in_0_7"), [([], "requests are lost"), (["web"], "hosts are not drained")])
+def test_an_accepted_loss_covers_no_much_larger_share(undrained: list[str], in_0_7: str) -> None:
     found = []
     for lost in (1, 5, 200):
-        requests = Mock(lost=lost, sent=400, undrained=[], _began=0)
+        requests = Mock(lost=lost, sent=400, undrained=undrained, _began=0)
         requests._results.explain.return_value = ["5xx"]
         with pytest.raises(CheckFailed) as failure:
             Traffic.require_no_loss(requests)
         found += failures_of(failure.value, "test_a")
     known = inherited({found[0].id: found[0].values})
     assert [bool(accepting(one, known, utc_today())) for one in found] == [True, True, False]
-    assert accepting(found[0], inherited({found[0].id: ["requests are lost"]}), utc_today())  # as in release 0.7
+    assert accepting(found[0], inherited({found[0].id: [in_0_7]}), utc_today())
 
 
 def test_a_sound_service_passes(cluster: Cluster, port: int) -> None:

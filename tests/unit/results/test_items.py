@@ -57,6 +57,10 @@ def job(text: str) -> list[Result]:
     return of_job(JobEvent("nt-1", "api", "api.hcl", "", "", "fails", text, failed=True))
 
 
+def crashes(count: str) -> list[Result]:
+    return of_job(JobEvent("nt-1", "api", "api.hcl", "", "", "fails", "Exit Code: 1", failed=True, extent=int(count)))
+
+
 def finding(text: str) -> list[Result]:
     return [finding_result(Entry("error", "disk-space", (), text), FAILED)]
 
@@ -93,6 +97,8 @@ def action(hosts: str, groups: Sequence[str] = ("web",)) -> list[Result]:
         (check, "web-1 {}", "lacks the driver a", "is missing the driver a", "is missing the driver b"),
         (job, "{} on web-0", "api[0] gets HTTP 404", "api[1] gets HTTP 404", "api[0] gets HTTP 503"),
         (job, "api lost {0}1 of 4{0} requests, with a longest outage of {0}.0 s", "2", "3", "30"),
+        (crashes, "{}", "1", "1", "2"),
+        (crashes, "{}", "3", "2", "4"),
         (finding, "/ is {}% full", "85", "87", "99"),
         (action, "{}", "web-0", "web-1", "web-0 web-1"),
         (action, "{}", "web-0 web-1", "web-2", "web-0 web-1 web-2"),
@@ -188,6 +194,16 @@ def test_two_accepted_changes_add_up(
     assert covers(known, losses(start, second))
     assert not covers(known, losses(start, worse))
     assert not covers(losses(start, first), losses(first, second))
+
+
+def test_an_accepted_condition_covers_no_narrower_network() -> None:
+    def limited_to(block: str) -> list[Result]:
+        grant = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "a"}
+        limited = {**grant, "Condition": {"IpAddress": {"aws:SourceIp": block}}}
+        deltas = compare_roles({"a": [json.dumps(grant)]}, {"a": [json.dumps(limited)]})
+        return [Difference("web", ROLE, *one).result() for one in deltas]
+
+    assert [covers(limited_to("10.0.0.0/16"), limited_to(f"10.0.0.0/{bits}")) for bits in (16, 24)] == [True, False]
 
 
 def destroyed(*indices: int) -> Sequence[Result]:

@@ -1,6 +1,7 @@
 """Why a project's job is not judged: its file, its id, or a limit of the target."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -75,3 +76,17 @@ def test_a_limit_of_the_embedded_target_is_no_defect(monkeypatch: pytest.MonkeyP
     tried = Proof(Mock(), cluster.job, settle=0)
     tried.look(1.0, Mock())
     assert (tried.outcome.state, "unable to apply caps" in tried.outcome.seen) == (state, True)
+
+
+def test_a_failed_proof_counts_each_failing_allocation_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = recorded("batch-out-of-memory")
+    found = explained_state(cluster, cluster.job.nomad, cluster.job, stale=True)
+    failed = replace(found.allocations[0], desired="run", restarts=0, replaced_at=())
+    replacement = replace(failed, status="running", replaced_at=(1,))
+    others = [replace(failed, name=status, status=status) for status in ("failed", "running")]
+    found = replace(found, allocations=(failed, replacement, *others))
+    monkeypatch.setattr(proof, "explained_state", lambda *_, **__: found)
+    monkeypatch.setattr(proof, "failed_outputs", lambda *_: [])
+    tried = Proof(Mock(), cluster.job, settle=0)
+    tried.look(1.0, Mock())
+    assert tried.conclusion().extent == 2
