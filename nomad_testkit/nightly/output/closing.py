@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from nomad_testkit.nightly.night import ExampleRun, Night
+from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.objections import objections
 from nomad_testkit.nightly.output.review_lines import change_lines, example_lines, inherited_failures
@@ -116,15 +116,8 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
         yield from change_lines(night.review)
     if summary.table:
         every = zip(summary.table, night.examples, strict=True)
-        yield f"examples: {', '.join(f'{row.name} {_outcome_of(run)}' for row, run in every)}"
-
-
-def _outcome_of(example: ExampleRun) -> str:
-    if example.is_untouched:
-        return "unchanged"
-    if example.verdict:
-        return "passed" if example.verdict.passed else "failed"
-    return "failed" if any(step.error for step in example.steps) else "not judged"
+        outcomes = [f"{row.name} {'unchanged' if run.is_untouched else row.outcome}" for row, run in every]
+        yield f"examples: {', '.join(outcomes)}"
 
 
 def _failures(summary: Summary) -> list[Objection]:

@@ -15,8 +15,7 @@ from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.files.formats import this_release
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS
-from nomad_testkit.nightly.review.rule import BASELINE
+from nomad_testkit.nightly.review.reach import ACCEPTANCES, BASELINE, TEMPLATE, TESTS
 from nomad_testkit.nightly.review.tree import LITTER, Repository, Tree
 from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.report.closing import listed
@@ -25,11 +24,7 @@ from nomad_testkit.results.values import digest
 from nomad_testkit.settings import JOBS, OF_EXAMPLE, STARTS, SUBJECTS, every_spelling
 from nomad_testkit.settings.ini_files import KEYS
 
-__all__ = ["ACCEPTANCES", "BASELINE", "TEMPLATE", "TESTS", "Fingerprint", "fingerprint", "needs_build", "not_compared"]
-
 Fingerprint = Mapping[str, str]
-ACCEPTANCES = "acceptances"
-"""One more part, besides those of `reach`."""
 _NO_INPUTS = ("artifacts", "report", "record", "accept_losses", "target", *STARTS)  # each target has its own store
 _NOT_FOR_BUILDS = (
     *("servers", "clients", "var", "var_file", "provider_version", "terraform", "more_examples"),
@@ -45,7 +40,7 @@ _OF_TOOLS = {"PKR_VAR_": TEMPLATE, "ANSIBLE_": TEMPLATE, "TF_VAR_": TESTS, "NOMA
 _OF_ANY_SHELL = re.compile(r"_|HOME|PATH|(OLD)?PWD|USER|SHELL|TERM|LANG|HOSTNAME|TMPDIR|AWS_(ACCESS|SECRET|SESSION)_.*")
 
 
-def fingerprint(repository: Repository, tree: Tree, request: Request) -> Fingerprint:
+def fingerprint_of(repository: Repository, tree: Tree, request: Request) -> Fingerprint:
     """Return the checksums of a tree's inputs and the request's options. Raise TestkitError and OSError."""
     inputs = {part: [this_release(), *_beyond_git(repository, part)] for part in repository.rule.reaches}
     inputs[BASELINE] = []

@@ -4,29 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import Path
 
-from nomad_testkit.nightly.preflight import Plan
-from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
-from nomad_testkit.nightly.review.fingerprint import ACCEPTANCES, Fingerprint, fingerprint, needs_build, not_compared
-from nomad_testkit.nightly.review.reach import TEMPLATE, TESTS, configuration_of
-from nomad_testkit.nightly.review.rule import BASELINE
+from nomad_testkit.nightly.review.fingerprint import Fingerprint, fingerprint_of, needs_build, not_compared
+from nomad_testkit.nightly.review.reach import ACCEPTANCES, BASELINE, TEMPLATE, TESTS, configuration_of
 from nomad_testkit.nightly.review.tree import Repository, Tree
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.settings.ini_files import WAIVERS
-
-__all__ = ["Change", "Repository", "repository_for", "working_fingerprint"]
-
-
-def repository_for(top: Path, examples: Sequence[tuple[Project, Plan]]) -> Repository:
-    """Return the checkout of a project. It reads the working tree once. Raise TestkitError and OSError."""
-    return Repository(top, examples[0][0], examples)
-
-
-def working_fingerprint(repository: Repository, request: Request) -> Fingerprint:
-    """Return the checksums of the working tree's inputs and the request's options. Raise TestkitError and OSError."""
-    return fingerprint(repository, repository.working_tree(), request)
 
 
 @dataclass(frozen=True)
@@ -53,7 +37,7 @@ class Change:
         """Compare the working tree with a commit. Raise TestkitError and OSError."""
         new = repository.working_tree()
         old = repository.at(commit, new)
-        before, now = fingerprint(repository, old, request), fingerprint(repository, new, request)
+        before, now = fingerprint_of(repository, old, request), fingerprint_of(repository, new, request)
         parts = {part for part in now if before[part] != now[part]}
         accepted, waived = set(old.acceptances), _waivers(old) if old.has_own_settings else []
         if accepted <= set(new.acceptances):  # a further one cannot make anything fail

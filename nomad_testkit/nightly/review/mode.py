@@ -16,11 +16,12 @@ from nomad_testkit.nightly.night import ExampleRun, Review
 from nomad_testkit.nightly.output.files import begin_outputs
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.base_night import run_base_night
-from nomad_testkit.nightly.review.fingerprint import TEMPLATE
-from nomad_testkit.nightly.review.inputs import Change, Repository, repository_for
+from nomad_testkit.nightly.review.inputs import Change
 from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
+from nomad_testkit.nightly.review.reach import TEMPLATE
 from nomad_testkit.nightly.review.remembering import is_of_working_tree, version_of
 from nomad_testkit.nightly.review.reverts import RedNight, only_undoes, red_night_before
+from nomad_testkit.nightly.review.tree import Repository
 from nomad_testkit.nightly.revisions.last_good import last_good_night
 from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.revisions.suite_record import suites_in
@@ -64,7 +65,7 @@ class ReviewMode(Mode):
         night = self.night
         with night.first.step("change"):
             with self._reading():
-                self._repository = repository_for(self._base.top, [one.planned for one in night.examples])
+                self._repository = Repository(self._base.top, [one.planned for one in night.examples])
                 change = Change.since(self._base.commit, self._repository, self.request)
             review = self._review = night.review = Review(self._base, change)
             for example in night.examples:

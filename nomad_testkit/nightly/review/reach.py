@@ -14,6 +14,8 @@ from nomad_testkit.nightly.revisions.untracked import is_by_product
 
 TEMPLATE, TESTS = "template", "tests"
 """With `configuration_of`, the parts of a project. The jobs and all settings are among the tests."""
+BASELINE, ACCEPTANCES = "baseline", "acceptances"
+"""Two further parts: the file of nomad_baseline, which a green night rewrites, and what the project accepts."""
 DOCUMENT = re.compile(
     r"\.(md|markdown|rst|adoc|png|jpe?g|gif|svg|pdf)$|(^|/)(README|LICEN[CS]E|NOTICE|CHANGELOG|CODEOWNERS)(\.txt)?$"
 )

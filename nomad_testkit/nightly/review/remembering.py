@@ -9,8 +9,8 @@ from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import repository_of
 from nomad_testkit.nightly.night import ExampleRun, Night
-from nomad_testkit.nightly.review.fingerprint import Fingerprint
-from nomad_testkit.nightly.review.inputs import repository_for, working_fingerprint
+from nomad_testkit.nightly.review.fingerprint import Fingerprint, fingerprint_of
+from nomad_testkit.nightly.review.tree import Repository
 from nomad_testkit.nightly.revisions.keep import records_of
 from nomad_testkit.nightly.revisions.versions import Findings, Version
 from nomad_testkit.provision.terraform.stored import Inputs
@@ -21,8 +21,8 @@ def todays_fingerprint(night: Night) -> Fingerprint | None:
     """Return the checksums of the working tree; None if git cannot tell, which only costs a review its shortcut."""
     with suppress(TestkitError, OSError):
         if top := repository_of(Path.cwd()):
-            repository = repository_for(top, [one.planned for one in night.examples])
-            return working_fingerprint(repository, night.first.request)
+            repository = Repository(top, [one.planned for one in night.examples])
+            return fingerprint_of(repository, repository.working_tree(), night.first.request)
     return None
 
 

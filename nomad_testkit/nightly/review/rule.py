@@ -14,15 +14,13 @@ from nomad_testkit.errors import SettingsError
 from nomad_testkit.jobs import search
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.review.reach import DOCUMENT, TEMPLATE, TESTS, Reach, configuration_of
+from nomad_testkit.nightly.review.reach import BASELINE, DOCUMENT, TEMPLATE, TESTS, Reach, configuration_of
 from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES, Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import REVIEW_IGNORE, IniFiles, read_keys
 
-BASELINE = "baseline"
-"""The part that has only the file of nomad_baseline, which a green night rewrites."""
 _TERRAFORM = (*SUFFIXES, ".tfvars", ".tfvars.json", ".terraform.lock.hcl")
 _SCRIPT = re.compile(
     r"\.(sh|bash|mk|py)$|([Mm]ake|[Jj]ust|Task|Docker)file[^/]*$|^\.github/.*\.ya?ml$|^\.gitlab.*\.yml$"

@@ -50,20 +50,17 @@ class Tree:
     """False for a commit from before `init`, which gets today's."""
 
 
-@dataclass(frozen=True)
 class Repository:
     """A project's checkout. Methods raise TestkitError and OSError."""
 
-    top: Path
-    project: Project
-    examples: Sequence[tuple[Project, Plan]]
-    unavailable: dict[str, str] = field(default_factory=dict)
-    """The files and submodules in reach that `check_out` could not write as the working tree has them, and why."""
-
-    @cached_property
-    def rule(self) -> Rule:
-        """What each file calls for."""
-        return Rule(self.top, self.examples, self._index)
+    def __init__(self, top: Path, examples: Sequence[tuple[Project, Plan]]) -> None:
+        self.top, self.project = top, examples[0][0]
+        self._index = _entries(git(top, "ls-files", "--stage", "-z"))
+        self.rule = Rule(top, examples, self._index)
+        self.unavailable: dict[str, str] = {}
+        """The inputs that `check_out` could not write as the working tree has them, and why."""
+        self._ini_files = [*self.project.ini_files, Path.cwd() / OWN_INI]  # the branch may have deleted the last
+        self._only_settings = {os.path.relpath(file, top) for file in self._ini_files if file.name not in _SHARED_INI}
 
     def working_tree(self) -> Tree:
         """Return what a commit of all changed and untracked inputs would have."""
@@ -163,15 +160,6 @@ class Repository:
         return top
 
     @cached_property
-    def _ini_files(self) -> list[Path]:
-        """Today's, and one that the branch may have deleted."""
-        return [*self.project.ini_files, Path.cwd() / OWN_INI]
-
-    @cached_property
-    def _only_settings(self) -> set[str]:
-        return {os.path.relpath(file, self.top) for file in self._ini_files if file.name not in _SHARED_INI}
-
-    @cached_property
     def _accepted(self) -> re.Pattern[str]:
         paths = (file := accepted_file(Path.cwd()), file.with_name(FOLDER))
         name, folder = (re.escape(os.path.relpath(path.resolve(), self.top)) for path in paths)
@@ -188,10 +176,6 @@ class Repository:
         for text in git(self.top, "cat-file", f"--batch={separator}", stdin="".join(small)).split(f"{separator}\n"):
             with suppress(UsageError):  # the branch may repair it
                 yield from parse_accepted(text.removesuffix("\n").encode(), file)
-
-    @cached_property
-    def _index(self) -> dict[str, str]:
-        return _entries(git(self.top, "ls-files", "--stage", "-z"))
 
     def _may_differ(self) -> set[str]:
         """Return the files for which git's index cannot vouch."""

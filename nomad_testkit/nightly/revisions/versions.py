@@ -15,7 +15,8 @@ from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.nightly.review.fingerprint import TEMPLATE, Fingerprint
+from nomad_testkit.nightly.review.fingerprint import Fingerprint
+from nomad_testkit.nightly.review.reach import TEMPLATE
 from nomad_testkit.nightly.revisions.revision import Failures
 from nomad_testkit.provision.terraform.stored import Inputs
 

@@ -224,7 +224,12 @@ def test_a_base_that_cannot_be_tried_fails_closed(monkeypatch):
     on_main({"pytest.ini": f"{INI}nomad_clients = many\n"})
     (failure,) = review({"pytest.ini": INI}, exits=1)["failures"]
     assert ("cannot be tested" in failure["cause"], "many" in failure["cause"], bool(failure["accept"])) == (True,) * 3
-    assert "/pytest.ini" not in failure["cause"]  # its checkout is gone by now
+
+
+def test_the_cause_of_a_failed_base_has_no_path_of_its_checkout():
+    on_main({"pytest.ini": f"{INI}nomad_var_file = gone.tfvars\n"})
+    (failure,) = review({"pytest.ini": INI}, exits=1)["failures"]
+    assert ("gone.tfvars" in failure["cause"], "/gone.tfvars" in failure["cause"]) == (True, False)
 
 
 def test_a_base_from_before_init_gets_todays_settings(nights):

@@ -14,7 +14,8 @@ from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
 from nomad_testkit.nightly.review import rule, tree
-from nomad_testkit.nightly.review.inputs import Change, repository_for
+from nomad_testkit.nightly.review.inputs import Change
+from nomad_testkit.nightly.review.tree import Repository
 from nomad_testkit.results.result import id_of
 
 INI = "[pytest]\nnomad_infrastructure = infra\nnomad_template = packer/a.pkr.hcl\nnomad_jobs = jobs\n"
@@ -33,7 +34,7 @@ def _repository(tmp_path, monkeypatch):
 def repository():
     project = read_project(Request())
     plan = Plan(Example.load(str(project.settings.example)), [], project.recipes, {})
-    return repository_for(Path.cwd(), [(project, plan)])
+    return Repository(Path.cwd(), [(project, plan)])
 
 
 def change():
