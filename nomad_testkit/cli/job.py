@@ -13,7 +13,7 @@ import click
 
 from nomad_testkit.cli.group import answer, columns, fail_if, json_option, main, say, say_json
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
-from nomad_testkit.cli.options import Duration, Whole, say_ignored
+from nomad_testkit.cli.options import Assignment, Duration, Whole, say_ignored
 from nomad_testkit.cluster.groups import with_names
 from nomad_testkit.errors import (
     AgentApiError,
@@ -57,16 +57,6 @@ def job() -> None:
     """Run, inspect and stop jobs."""
 
 
-class _Assignment(click.ParamType):  # type: ignore[type-arg]
-    name = "assignment"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, Any]:
-        name, equals, text = str(value).partition("=")
-        if not (equals and name.strip()):
-            self.fail(f"found {value!r}, expected KEY=VALUE, such as count=3", param, ctx)
-        return name.strip(), Text(text)
-
-
 @job.command(short_help="Submit a job, and wait until it runs.")
 @click.argument("file", type=click.Path())
 @name_option
@@ -75,7 +65,7 @@ class _Assignment(click.ParamType):  # type: ignore[type-arg]
     "--var",
     "variables",
     multiple=True,
-    type=_Assignment(),
+    type=Assignment("KEY=VALUE, such as count=3"),
     metavar="KEY=VALUE",
     help="Set a variable; can be repeated.",
 )
@@ -104,7 +94,7 @@ def run(
     file: str,
     name: str | None,
     namespace: str | None,
-    variables: Sequence[tuple[str, Any]],
+    variables: Sequence[tuple[str, str]],
     var_files: Sequence[str],
     timeout: float,
     detach: bool,
@@ -128,7 +118,8 @@ def run(
     chosen = chosen_run(name)
     with opened_cluster(chosen) as cluster:
         cluster.refresh()
-        spec = parse(cluster.nomad, file, var_files=var_files, **dict(variables))
+        texts: Json = {key.strip(): Text(text) for key, text in variables}
+        spec = parse(cluster.nomad, file, var_files=var_files, **texts)
         submitted = job_to_run(cluster.nomad, spec, namespace, force=force)
         load_job_images(cluster.target, submitted.spec, say)
         registered = submitted.nomad.register(submitted.spec)

@@ -184,6 +184,21 @@ class Whole(click.IntRange):
         return super().convert(value, param, ctx)
 
 
+class Assignment(click.ParamType):  # type: ignore[type-arg]
+    """A key and its value, both as they were typed."""
+
+    name = "assignment"
+
+    def __init__(self, expected: str = "KEY=VALUE") -> None:
+        self.expected = expected
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> tuple[str, str]:
+        key, sign, text = str(value).partition("=")
+        if not (sign and key.strip()):
+            self.fail(f"found {value!r}, expected {self.expected}", param, ctx)
+        return key, text
+
+
 class Duration(click.ParamType):  # type: ignore[type-arg]
     """A duration in seconds, from any form that settings accept."""
 

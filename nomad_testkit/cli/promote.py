@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nomad_testkit.cli.group import answer, json_option, main, say
-from nomad_testkit.cli.options import not_empty, settings_of, settings_options
+from nomad_testkit.cli.options import Assignment, not_empty, settings_of, settings_options
 from nomad_testkit.settings import values
 
 if TYPE_CHECKING:
@@ -23,21 +23,10 @@ def _amis(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) ->
     return given
 
 
-def _tags(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> dict[str, str]:
-    """Parse KEY=VALUE."""
-    tags = {}
-    for text in given:
-        key, sign, value = text.partition("=")
-        if not (key.strip() and sign):
-            raise click.BadParameter(f"found {text!r}, expected KEY=VALUE", ctx, param)
-        tags[key] = value
-    return tags
-
-
 @main.command(short_help="Give production an AMI that passed a night on AWS.")
 @click.argument("amis", nargs=-1, required=True, metavar="AMI...", callback=_amis)
 @click.option("--name", metavar="NAME", callback=not_empty, help="Set the AMI's tag Name.")
-@click.option("--tag", "tags", multiple=True, metavar="KEY=VALUE", callback=_tags, help="Set a tag; can be repeated.")
+@click.option("--tag", multiple=True, metavar="KEY=VALUE", type=Assignment(), help="Set a tag; can be repeated.")
 @click.option("--ssm-parameter", metavar="NAME", callback=not_empty, help="Put the AMI's id into this SSM parameter.")
 @click.option(
     "--copy-as",
@@ -50,7 +39,7 @@ def _tags(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) ->
 def promote(
     amis: tuple[str, ...],
     name: str | None,
-    tags: dict[str, str],
+    tag: tuple[tuple[str, str], ...],
     ssm_parameter: str | None,
     copy_as: str | None,
     as_json: bool,
@@ -65,8 +54,9 @@ def promote(
     """
     from nomad_testkit.nightly import promote as promotion
 
+    tags = dict(tag)
     if name is not None:
-        tags = {**tags, "Name": name}
+        tags["Name"] = name
     promoted = promotion.promote(settings_of(given), amis, promotion.Names(tags, ssm_parameter, copy_as), say)
     lines = [line for one in promoted for line in _lines(one)]
     if name is not None and copy_as is None:
