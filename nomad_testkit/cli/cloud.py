@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -174,19 +174,16 @@ def down(name: str | None, as_json: bool) -> None:
 
     The command refuses while tests or another command are using one of its clusters.
     """
-    with _attached(name) as ec2:
+    with _attached(name) as ec2, ExitStack() as held:
         described = _describe(ec2)
         runs = [run for run in Run.every() if run.run_id in described["runs"]]
         locks = {str(run): run.held() for run in runs}
-        try:
-            if busy := [run for run, lock in locks.items() if lock is None]:
-                raise TestkitError(f"{described['cloud']} is in use by {', '.join(busy)}; wait until they end")
-            say(f"ending {described['cloud']}, which contains {_content(described, names=True)}")
-            ec2.shutdown()
-        finally:
-            for lock in locks.values():
-                if lock is not None:
-                    lock.release()
+        for lock in filter(None, locks.values()):
+            held.callback(lock.release)
+        if busy := [run for run, lock in locks.items() if lock is None]:
+            raise TestkitError(f"{described['cloud']} is in use by {', '.join(busy)}; wait until they end")
+        say(f"ending {described['cloud']}, which contains {_content(described, names=True)}")
+        ec2.shutdown()
     for run in runs:
         run.forget()
     answer(described, f"{described['cloud']} has ended", as_json=as_json)
