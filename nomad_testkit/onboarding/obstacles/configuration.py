@@ -70,7 +70,7 @@ def _check_stack(review: Review, values: Values) -> None:
     example, settings, before = values.example, values.settings, review.added
     tool, below = tool_for(review, values), []
     if values.embedded and (setup := read_setup(example, settings)):
-        below.append(_validated(review, setup, tool))
+        below.append(validate_configuration(review, setup, tool))
     for lower in lower_roots(example, settings) if values.embedded else ():
         with review.of_line(remote_states.KEY, lower.names[0]):
             below.append(_check_root(review, lower.values, tool))
@@ -91,7 +91,7 @@ def _check_stack(review: Review, values: Values) -> None:
 
 def _check_root(review: Review, values: Values, tool: Tool | None) -> Values | None:
     """Check one root module. If it is valid, return it with the modules that it downloads."""
-    valid = _validated(review, values, tool)
+    valid = validate_configuration(review, values, tool)
     for kind, subject, check, read in (
         ("terraform-variables", "variables", _check_variables, values),
         ("terraform-modules", "modules", _check_modules, valid or values),
@@ -104,14 +104,6 @@ def _check_root(review: Review, values: Values, tool: Tool | None) -> Values | N
         with review.checking(kind, f"the configuration's {subject}"):
             check(review, read)
     return valid
-
-
-def _validated(review: Review, values: Values, tool: Tool | None) -> Values | None:
-    with review.checking("configuration", "the configuration's validation"):
-        outcome = validate_configuration(review, values, tool) if tool else None
-        if outcome and outcome.root and not (outcome.errors or outcome.skipped):
-            return replace(values, root=outcome.root)
-    return None
 
 
 def _check_remote_states(review: Review, values: Values) -> None:
@@ -143,19 +135,17 @@ def _check_remote_states(review: Review, values: Values) -> None:
 def _note_stand_ins(review: Review, values: Values) -> None:
     if values.example.wanted_sizes:
         root = Module.read(values.example.folder, workspace=values.settings.workspace)  # the plan has all modules
-        for line in Sizes.find(values.example, root, configuration.root(values.example.folder)).substitutions:
-            review.note_substitution(line)
+        sizes = Sizes.find(values.example, root, configuration.root(values.example.folder))
+        review.note_substitutions(sizes.substitutions)
     zones = {} if values.settings.setup else named_zones(values)  # an output may replace an id; the plan shows that
-    for zone_id, name in zones.items():
-        review.note_substitution(zone_substitution(zone_id, name))
+    review.note_substitutions(zone_substitution(zone_id, name) for zone_id, name in zones.items())
 
 
 def _check_refused(review: Review, values: Values) -> None:
     if not values.embedded:
         return
     found = Refused.find(values.root, values.example.variables)
-    for line in found.substitutions():
-        review.note_substitution(line)
+    review.note_substitutions(found.substitutions())
     if found.needed:
         review.add("refused", found.obstacle(), Remedy("switch them off with a variable, or run with --target aws"))
 

@@ -6,7 +6,7 @@ import logging
 import os
 import shlex
 import textwrap
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -108,9 +108,10 @@ class Review:
         if safe(text) not in self.notes:
             self.notes.append(safe(text))
 
-    def note_substitution(self, line: str) -> None:
-        """Add a note on what a night will replace."""
-        self.note(f"in the night's copy: {line}")
+    def note_substitutions(self, lines: Iterable[str]) -> None:
+        """Add notes on what a night will replace."""
+        for line in lines:
+            self.note(f"in the night's copy: {line}")
 
     @contextmanager
     def of_line(self, key: str, name: str) -> Iterator[None]:

@@ -48,9 +48,8 @@ def plan_configuration(
     except (PreflightError, Ec2Error) as error:
         review.unvalidated.append(f"the plan of {name}: the embedded EC2 cannot run here: {headline(error)}")
         return None
-    for line in substituted:
-        if not stand_in_warnings([line]):  # a night downloads the images
-            review.note_substitution(line)
+    # A night downloads the images.
+    review.note_substitutions(line for line in substituted if not stand_in_warnings([line]))
     if plan.missing_files and "local-exec" not in outside_of(values):  # which may write them
         review.add_paths("terraform-paths", folder, {folder / path: one for path, one in plan.missing_files.items()})
     command = f"`{tool.path.name} plan`"

@@ -29,21 +29,24 @@ def tool_for(review: Review, values: Values) -> Tool | None:
     return tool
 
 
-def validate_configuration(review: Review, values: Values, tool: Tool) -> Validation:
-    """List the errors of `init` and `validate` as obstacles, or record why they could not run."""
-    folder, name = values.example.folder, review.name(values.example.folder)
-    outcome = validate(values.example, values.settings, tool, review.progress)
-    for line in outcome.substitutions:
-        review.note_substitution(line)
-    if outcome.skipped:
-        review.unvalidated.append(f"{name}: {outcome.skipped}")
-    elif outcome.conflicts:
-        _add_conflicts(review, name, outcome.conflicts)
-    elif not outcome.errors:
-        review.validated.append(f"`{outcome.command}` accepts {name}")
-    elif errors := without_missing_files(review, folder, outcome.errors):
-        _add_errors(review, values, replace(outcome, errors=tuple(errors)))
-    return outcome
+def validate_configuration(review: Review, values: Values, tool: Tool | None) -> Values | None:
+    """List the errors of `init` and `validate`, or why they could not run. Return a valid root with all its modules."""
+    if tool is None:
+        return None
+    with review.checking("configuration", "the configuration's validation"):
+        folder, name = values.example.folder, review.name(values.example.folder)
+        outcome = validate(values.example, values.settings, tool, review.progress)
+        review.note_substitutions(outcome.substitutions)
+        if outcome.skipped:
+            review.unvalidated.append(f"{name}: {outcome.skipped}")
+        elif outcome.conflicts:
+            _add_conflicts(review, name, outcome.conflicts)
+        elif not outcome.errors:
+            review.validated.append(f"`{outcome.command}` accepts {name}")
+            return replace(values, root=outcome.root) if outcome.root else None
+        elif errors := without_missing_files(review, folder, outcome.errors):
+            _add_errors(review, values, replace(outcome, errors=tuple(errors)))
+    return None
 
 
 def _add_conflicts(review: Review, name: str, conflicts: Sequence[Conflict]) -> None:
