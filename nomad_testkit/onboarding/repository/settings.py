@@ -114,7 +114,7 @@ class RepositorySettings:
         found = FoundJobs.find(self.root, self.root / self.example if self.example else None)
         self.jobs = [self._path(path) for path in found.paths]
         if self.jobs:
-            self.lines += ["# The jobs that the suites run.", "nomad_jobs =", *(f"    {path}" for path in self.jobs)]
+            self._add_list("The jobs that the suites run.", "nomad_jobs", self.jobs)
             self._suggest("nomad_job_var_file", found.var_files)
             self.notes.append("the suites run every job of nomad_jobs; remove those that a test must not run")
         if found.in_cluster:
@@ -139,20 +139,14 @@ class RepositorySettings:
             )
         self._add_var_files("nomad_var_file", first.var_files, folder, first.declared)
         if lower := first.lower_lines():
-            self.lines += [
-                "# Applied first; each answers the terraform_remote_state of its name.",
-                "nomad_remote_states =",
-            ]
-            self.lines += [f"    {line}" for line in lower]
+            about = "Applied first; each answers the terraform_remote_state of its name."
+            self._add_list(about, "nomad_remote_states", lower)
             self.notes.append(
                 f"a night applies these first, and reads no real state: {', '.join(map(self._path, below))}"
             )
         if more := more_examples(first, clusters[1:]):
-            self.lines += [
-                "# A night can test these too, with the same AMIs and one verdict.",
-                "# nomad_more_examples =",
-            ]
-            self.lines += [f"#     {line}" for line in more]
+            about = "A night can test these too, with the same AMIs and one verdict."
+            self._add_list(about, "nomad_more_examples", more, prefix="# ")
             names = short_list([line.split()[0] for line in more], _OTHERS)
             self.notes.append(f"a night can also test {names}; nomad_more_examples is left as a comment")
 
@@ -221,11 +215,15 @@ class RepositorySettings:
             one for one in folders(top) if one in projects and one.parent not in projects and str(one).isprintable()
         ]
         if paths := [self._path(one) for one in others if not own.mentions(str(one.relative_to(top)))]:
-            self.lines += ["# Paths that cannot affect a night, so that a review skips them.", f"# {REVIEW_IGNORE} ="]
-            self.lines += [f"#     {path}" for path in paths]
+            about = "Paths that cannot affect a night, so that a review skips them."
+            self._add_list(about, REVIEW_IGNORE, paths, prefix="# ")
             self.notes.append(
                 f"a change in {short_list(paths, _OTHERS)} costs a whole review; {REVIEW_IGNORE} is left as a comment"
             )
+
+    def _add_list(self, comment: str, key: str, values: Sequence[str], prefix: str = "") -> None:
+        """Add a repeatable setting; a `prefix` comments it out."""
+        self.lines += [f"# {comment}", f"{prefix}{key} =", *(f"{prefix}    {value}" for value in values)]
 
     def _suggest(self, key: str, paths: Sequence[Path]) -> None:
         """Add alternatives as comments."""
