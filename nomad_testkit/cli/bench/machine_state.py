@@ -98,30 +98,25 @@ def _cgroups() -> list[str]:
     return found
 
 
-def _pids() -> list[int]:
-    return [int(path.name) for path in Path("/proc").iterdir() if path.name.isdigit()]
-
-
 def _processes() -> list[str]:
     found = []
-    for pid in _pids():
-        path = Path(f"/proc/{pid}")
+    for path in Path("/proc").glob("[0-9]*"):
         try:
             command = (path / "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace").strip()
             zombie = ") Z " in (path / "stat").read_text()
         except OSError:
             continue
-        if pid != os.getpid() and not zombie and any(word in command for word in _OURS):
-            found.append(f"{pid}: {command}")
+        if int(path.name) != os.getpid() and not zombie and any(word in command for word in _OURS):
+            found.append(f"{path.name}: {command}")
     return found
 
 
 def _inhabited() -> list[str]:
     found = []
-    for pid in _pids():
+    for path in Path("/proc").glob("[0-9]*"):
         for kind in ("net", "pid"):
             try:
-                found.append(str(Path(f"/proc/{pid}/ns/{kind}").readlink()))
+                found.append(str((path / "ns" / kind).readlink()))
             except OSError:
                 continue
     return found
