@@ -14,9 +14,6 @@ def ec2_trust(partition: str = "aws") -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
 
 
-EC2_TRUST = ec2_trust()
-
-
 def iam_tags(tags: Mapping[str, str]) -> dict[str, str]:
     """Return tags as IAM accepts them: with fewer characters than EC2, and without keys that differ only in case.
 

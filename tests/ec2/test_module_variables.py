@@ -15,7 +15,7 @@ from resources import tags
 from nomad_testkit import Cluster, Example
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.deployment.lifecycle import deployed
-from nomad_testkit.modules.iam_policies import CONSUL_AUTO_JOIN, EC2_TRUST
+from nomad_testkit.modules.iam_policies import CONSUL_AUTO_JOIN, ec2_trust
 from nomad_testkit.settings import Settings
 from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.targets import Target
@@ -139,7 +139,7 @@ def own(nomad_target: Target, tmp_path_factory: pytest.TempPathFactory) -> Itera
     ec2, iam, network = nomad_target.client("ec2"), nomad_target.client("iam"), nomad_target.network()
     extra = ec2.create_security_group(GroupName="extra", Description="extra", VpcId=network.vpc_id)["GroupId"]
     made = ec2.create_subnet(VpcId=network.vpc_id, CidrBlock="172.31.240.0/28", AvailabilityZone="us-east-1d")
-    iam.create_role(RoleName="users-own", AssumeRolePolicyDocument=EC2_TRUST)
+    iam.create_role(RoleName="users-own", AssumeRolePolicyDocument=ec2_trust())
     iam.put_role_policy(RoleName="users-own", PolicyName="join", PolicyDocument=CONSUL_AUTO_JOIN)
     profile = iam.create_instance_profile(InstanceProfileName="users-own")["InstanceProfile"]["Arn"]
     iam.add_role_to_instance_profile(InstanceProfileName="users-own", RoleName="users-own")

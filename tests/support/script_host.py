@@ -16,7 +16,7 @@ from eventually import SECONDS, eventually
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.errors import HostError
 from nomad_testkit.modules.bundle import host_scripts
-from nomad_testkit.modules.iam_policies import CONSUL_AUTO_JOIN, EC2_TRUST
+from nomad_testkit.modules.iam_policies import CONSUL_AUTO_JOIN, ec2_trust
 from nomad_testkit.wait import Deadline
 
 TAG_KEY, TAG_VALUE = "consul-servers", "auto join"
@@ -111,7 +111,7 @@ class ScriptHost(Box):
 def script_hosts(cloud: EmbeddedEc2, image: str, folder: Path, *options: dict[str, Any]) -> Iterator[list[ScriptHost]]:
     """Run an instance for each of `options` of RunInstances, with the role that agents need for discovery."""
     iam = cloud.client("iam")
-    iam.create_role(RoleName="scripts", AssumeRolePolicyDocument=EC2_TRUST)
+    iam.create_role(RoleName="scripts", AssumeRolePolicyDocument=ec2_trust())
     iam.put_role_policy(RoleName="scripts", PolicyName="reads", PolicyDocument=CONSUL_AUTO_JOIN)
     iam.create_instance_profile(InstanceProfileName="scripts")
     iam.add_role_to_instance_profile(InstanceProfileName="scripts", RoleName="scripts")

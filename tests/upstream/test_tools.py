@@ -6,7 +6,7 @@ from pathlib import Path
 
 import requests
 
-from nomad_testkit.modules.iam_policies import CONSUL_AUTO_JOIN, EC2_TRUST
+from nomad_testkit.modules.iam_policies import CONSUL_AUTO_JOIN, ec2_trust
 from nomad_testkit.ssh import SshConnection
 from nomad_testkit.targets import Target
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -29,7 +29,7 @@ def test_awscli_launches_consul_servers_from_a_launch_configuration(
     group = aws("ec2 create-security-group --group-name awscli --query GroupId --description", "Consul servers")
     for source in ("--cidr", nomad_target.inbound_cidrs[0]), ("--source-group", group):
         aws(f"ec2 authorize-security-group-ingress --group-id {group} --protocol all", *source)
-    aws("iam create-role --role-name awscli --assume-role-policy-document", EC2_TRUST)
+    aws("iam create-role --role-name awscli --assume-role-policy-document", ec2_trust())
     aws("iam put-role-policy --role-name awscli --policy-name join --policy-document", CONSUL_AUTO_JOIN)
     aws("iam create-instance-profile --instance-profile-name awscli")
     aws("iam add-role-to-instance-profile --instance-profile-name awscli --role-name awscli")

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from api_lab import AMI, REGION, Lab, refused
 
-from nomad_testkit.modules.iam_policies import EC2_TRUST
+from nomad_testkit.modules.iam_policies import ec2_trust
 from nomad_testkit.targets.aws.account import Identity
 from nomad_testkit.targets.aws.permissions import missing_permissions
 
@@ -60,7 +60,7 @@ def test_each_service_has_its_own_error_and_changes_nothing(lab: Lab) -> None:
     who = f"User: arn:aws:iam::{ACCOUNT}:user/someone is not authorized to perform: "
     said = refused("UnauthorizedOperation", lambda: lab.client("ec2", **theirs).create_key_pair(KeyName="mine"))
     assert f"{who}ec2:CreateKeyPair on resource: arn:aws:ec2:us-east-1:{ACCOUNT}:key-pair/mine because" in said
-    made: Any = {"RoleName": "mine", "AssumeRolePolicyDocument": EC2_TRUST}
+    made: Any = {"RoleName": "mine", "AssumeRolePolicyDocument": ec2_trust()}
     said = refused("AccessDenied", lambda: lab.client("iam", **theirs).create_role(**made))
     assert said == (
         f"{who}iam:CreateRole on resource: arn:aws:iam::{ACCOUNT}:role/mine "
@@ -134,7 +134,7 @@ def test_only_trusted_callers_can_assume_a_role(lab: Lab) -> None:
     assume = allow("sts:AssumeRole", resource=made["Arn"])
     lab.iam.put_user_policy(UserName="someone", PolicyName="assume", PolicyDocument=assume)
     assert lab.client("ec2", **session(lab, made, caller=theirs)).describe_vpcs()["Vpcs"]
-    lab.iam.update_assume_role_policy(RoleName="one", PolicyDocument=EC2_TRUST)
+    lab.iam.update_assume_role_policy(RoleName="one", PolicyDocument=ec2_trust())
     said = refused("AccessDenied", lambda: session(lab, made, caller=theirs))
     assert said.endswith(f"sts:AssumeRole on resource: {made['Arn']} because the role does not trust it")
     refused("AccessDenied", lambda: session(lab, made))  # not even by the administrator
