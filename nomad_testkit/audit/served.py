@@ -2,31 +2,24 @@
 
 from __future__ import annotations
 
-import ssl
 from collections.abc import Iterator
 
 from nomad_testkit.audit.facts import AgentFacts
 from nomad_testkit.audit.rule import NotChecked
+from nomad_testkit.cluster.calls import RPC_TLS, peer_certificate
 
 _SECONDS = 10.0
-_START_TLS = {"consul": b"\x03", "nomad": b"\x04"}
-"""The first byte by which an RPC connection asks for TLS."""
 
 
 def served_certificates(agent: AgentFacts) -> dict[int, bytes | NotChecked]:
     """Shake hands with each TLS port of an agent, from its own host. Raises NotChecked."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # nothing is sent; an expired one must be seen
     served: dict[int, bytes | NotChecked] = {}
     for listener, greeting in _listeners(agent):
         address, _, port = listener.removeprefix("tcp://").rpartition(":")
         address = address.strip("[]") if address.strip("[]0.:") else "127.0.0.1"  # unless it is unspecified
         try:
             with agent.host.host.ssh.dial(address, int(port), timeout=_SECONDS) as connection:
-                connection.settimeout(_SECONDS)
-                connection.sendall(greeting)
-                with context.wrap_socket(connection) as secured:
-                    served[int(port)] = secured.getpeercert(binary_form=True) or b""
+                served[int(port)] = peer_certificate(connection, greeting, timeout=_SECONDS)
         except OSError as error:
             served[int(port)] = NotChecked(f"no TLS handshake with {agent.name} on port {port}: {error}")
     return served
@@ -37,7 +30,7 @@ def _listeners(agent: AgentFacts) -> Iterator[tuple[str, bytes]]:
         if agent.setting("TLSConfig.EnableHTTP", False):
             yield f"{agent.setting('Addresses.HTTP', '').partition(' ')[0]}:{agent.required_setting('Ports.HTTP')}", b""
         elif agent.is_server and agent.setting("TLSConfig.EnableRPC", False):  # both ports have one certificate
-            yield f"{agent.setting('Addresses.RPC', '')}:{agent.required_setting('Ports.RPC')}", _START_TLS["nomad"]
+            yield f"{agent.setting('Addresses.RPC', '')}:{agent.required_setting('Ports.RPC')}", RPC_TLS["nomad"]
         return
     listeners = ["HTTPSAddrs"]
     # Without a file, a server presents a certificate of three days for gRPC, which it renews itself.
@@ -46,4 +39,4 @@ def _listeners(agent: AgentFacts) -> Iterator[tuple[str, bytes]]:
     for name in listeners:
         yield from [(one, b"") for one in agent.setting(name, ()) if one.startswith("tcp://")][:1]
     if agent.is_server and (agent.setting("TLS.InternalRPC.CertFile", "") or agent.setting("CertFile", "")):
-        yield agent.required_setting("RPCBindAddr"), _START_TLS["consul"]
+        yield agent.required_setting("RPCBindAddr"), RPC_TLS["consul"]

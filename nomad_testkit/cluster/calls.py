@@ -1,9 +1,10 @@
-"""Call a port from one of the hosts: a TCP connection, or an HTTP request."""
+"""Call a port from one of the hosts: a TCP connection, a TLS handshake, or an HTTP request."""
 
 from __future__ import annotations
 
 import http.client
 import shlex
+import socket
 import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import closing
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
 CONNECT_SECONDS = 3
 NO_RESPONSE = f"no response within {CONNECT_SECONDS} s"
 """The error of a connection whose packets are dropped, as by a security group."""
+RPC_TLS = {"consul": b"\x03", "nomad": b"\x04"}
+"""The first byte on an RPC port selects the protocol: RPCTLS in Consul's and RpcTLS in Nomad's `pool` package."""
 _TIMED_OUT, _NOT_FOUND = 124, 127  # exit statuses of timeout(1)
 _CONNECT = f"LC_ALL=C timeout {CONNECT_SECONDS} bash -c ': </dev/tcp/$0/$1'"
 _LONGEST_BODY = 1 << 16
@@ -90,6 +93,14 @@ def _body(response: http.client.HTTPResponse) -> bytes | None:
     except (OSError, http.client.HTTPException):
         return None
     return body
+
+
+def peer_certificate(connection: socket.socket, greeting: bytes, *, timeout: float) -> bytes:
+    """Send a greeting, start TLS, and return the peer's certificate in DER, even an expired one. Raises OSError."""
+    connection.settimeout(timeout)
+    connection.sendall(greeting)
+    with _unverified().wrap_socket(connection) as secured:
+        return secured.getpeercert(binary_form=True) or b""
 
 
 def _unverified() -> ssl.SSLContext:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -14,6 +13,7 @@ from cryptography import x509
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.retries import settled
+from nomad_testkit.cluster.calls import RPC_TLS, peer_certificate
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
@@ -29,8 +29,6 @@ LAST_PART = 12
 RENEWAL_SECONDS = 10.0
 """How long a certificate may differ from its file: a renewal writes the file first, and then reloads the agent."""
 _TIMEOUT = 30.0
-_RPC_TLS = {"consul": b"\x03", "nomad": b"\x04"}
-"""The first byte on an RPC port selects the protocol: RPCTLS in Consul's and RpcTLS in Nomad's `pool` package."""
 _LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - read from a configuration, not bound
 
 
@@ -128,17 +126,12 @@ def judge_certificate(served: x509.Certificate, stored: x509.Certificate | None,
 
 def _served(host: Host, agent: AgentName, listener: Listener) -> x509.Certificate:
     """Connect from the host itself. With TLS 1.3 this needs no client certificate. Raises HostError."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # it is only read, and nothing is sent
+    greeting = RPC_TLS[agent] if listener.purpose == "RPC" else b""
     address, _, port = listener.address.rpartition(":")
     address = address.strip("[]")
     try:
         with host.ssh.dial(_LOOPBACK.get(address, address), int(port)) as connection:
-            connection.settimeout(_TIMEOUT)
-            if listener.purpose == "RPC":
-                connection.sendall(_RPC_TLS[agent])
-            with context.wrap_socket(connection) as secured:
-                return x509.load_der_x509_certificate(secured.getpeercert(binary_form=True) or b"")
+            return x509.load_der_x509_certificate(peer_certificate(connection, greeting, timeout=_TIMEOUT))
     except (OSError, ValueError) as error:
         raise HostError(f"no certificate from {listener.address}: {error}") from None
 
