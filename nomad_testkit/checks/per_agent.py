@@ -36,6 +36,11 @@ def hosts_of(cluster: ClusterView, agent: AgentName) -> Sequence[Host]:
     return cluster.hosts if agent == "consul" else list(dict.fromkeys([*cluster.nomad_servers, *cluster.nomad_clients]))
 
 
+def every_agent(cluster: ClusterView) -> list[tuple[Host, AgentName]]:
+    """List each agent of a cluster with its host."""
+    return [(host, agent) for agent in cluster.agents for host in hosts_of(cluster, agent)]
+
+
 def own_hosts(cluster: ClusterView) -> Sequence[Host]:
     """Return the hosts that a check may log in to; see `Cluster.own_hosts`."""
     return getattr(cluster, "own_hosts", cluster.hosts)

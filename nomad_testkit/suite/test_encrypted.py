@@ -10,7 +10,7 @@ import shlex
 import socket
 import ssl
 import uuid
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
@@ -21,7 +21,7 @@ import pytest
 from nomad_testkit import Cluster, Host
 from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.checks import AGENTS, AgentName
-from nomad_testkit.checks.per_agent import hosts_of, servers_of
+from nomad_testkit.checks.per_agent import every_agent, servers_of
 from nomad_testkit.cluster.secrets import CA, KIT_CERT, KIT_KEY, RunSecrets, new_gossip_key
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
 from nomad_testkit.faults.changes import delete_data
@@ -40,11 +40,6 @@ UNREADABLE = "no installed keys could decrypt the message"
 def _secrets(nomad_cluster: Cluster) -> RunSecrets:
     assert nomad_cluster.secrets is not None
     return nomad_cluster.secrets
-
-
-def apis(cluster: Cluster) -> Iterator[tuple[Host, AgentName]]:
-    """Yield each agent of a cluster with its host."""
-    return ((host, agent) for agent in cluster.agents for host in hosts_of(cluster, agent))
 
 
 def connect_to_api(host: Host, name: AgentName) -> socket.socket:
@@ -81,7 +76,7 @@ def request(connection: socket.socket, line: str, token: str | None = None) -> t
 
 
 def test_plain_http_is_refused(nomad_cluster: Cluster) -> None:
-    for host, agent in apis(nomad_cluster):
+    for host, agent in every_agent(nomad_cluster):
         answer = request(connect_to_api(host, agent), "GET /v1/status/leader")
         assert answer == (400, "Client sent an HTTP request to an HTTPS server."), f"{agent} on {host}"
         if agent == "consul":  # it has another port for plain HTTP
@@ -94,7 +89,7 @@ def test_only_the_runs_ca_verifies_an_api(nomad_cluster: Cluster, tmp_path: Path
     other = tmp_path / "other-ca.pem"
     other.write_text(CertificateAuthority("another CA").cert_pem)
     strangers = tls_context(other), tls_context(None)
-    for host, agent in apis(nomad_cluster):
+    for host, agent in every_agent(nomad_cluster):
         for context in strangers:
             with connect_to_api(host, agent) as connection, pytest.raises(ssl.SSLCertVerificationError):
                 context.wrap_socket(connection, server_hostname=host.private_ip).close()
@@ -220,7 +215,7 @@ OPEN_BY_POLICY = {
 @pytest.mark.parametrize("token", [None, str(uuid.UUID(int=0xDEAD))], ids=["anonymous", "made up"])
 def test_requests_without_a_token_are_denied(token: str | None, nomad_cluster: Cluster, secrets: RunSecrets) -> None:
     context = tls_context(secrets.folder / CA, secrets.folder / KIT_CERT, secrets.folder / KIT_KEY)
-    for host, agent in apis(nomad_cluster):
+    for host, agent in every_agent(nomad_cluster):
         statuses = {}
         for line in (*PROTECTED[agent], *(OPEN_BY_POLICY[agent] if token else ())):
             connection = context.wrap_socket(connect_to_api(host, agent), server_hostname=host.private_ip)
@@ -230,7 +225,7 @@ def test_requests_without_a_token_are_denied(token: str | None, nomad_cluster: C
 
 
 def test_the_runs_tokens_work(nomad_cluster: Cluster) -> None:
-    for host, agent in apis(nomad_cluster):
+    for host, agent in every_agent(nomad_cluster):
         assert host.api(agent).get("/v1/acl/tokens"), f"{agent} on {host}"
     name = "nomad-testkit/mine"
     write_value(nomad_cluster, name, "yes")

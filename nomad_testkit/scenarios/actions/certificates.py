@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any
 from cryptography import x509
 
 from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.checks.per_agent import every_agent
 from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.calls import RPC_TLS, peer_certificate
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
-from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once, every_agent
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:

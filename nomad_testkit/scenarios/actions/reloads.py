@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.configuration import without_values
 from nomad_testkit.checks.host_state import had_agent_token
+from nomad_testkit.checks.per_agent import every_agent
 from nomad_testkit.checks.retries import PATIENCE, settled
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import NotLookedAt
@@ -19,7 +20,7 @@ from nomad_testkit.cluster.log_lines import UPDATE_CHECK
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.files.scripts import parse_properties, script, with_variables
 from nomad_testkit.scenarios.actions.certificates import is_outdated, self_description
-from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once, every_agent
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:

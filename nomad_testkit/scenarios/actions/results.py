@@ -8,8 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, TypeVar
 
-from nomad_testkit.agents.agent import AgentName
-from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.cluster.check import NotLookedAt, Verdict, seen_in
 from nomad_testkit.cluster.groups import names_alone
 from nomad_testkit.cluster.host import Host
@@ -61,11 +59,6 @@ class Action:
 
     def __str__(self) -> str:
         return redact(f"{self.host}: {self.action}: {seen_in(self.outcome)}")
-
-
-def every_agent(cluster: Cluster) -> list[tuple[Host, AgentName]]:
-    """List each agent of a cluster with its host."""
-    return [(host, agent) for agent in cluster.agents for host in hosts_of(cluster, agent)]
 
 
 def at_once(items: Sequence[T], action: Callable[[T], Iterable[Action]]) -> list[Action]:

@@ -10,11 +10,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.checks.per_agent import every_agent
 from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once, every_agent
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
 
 if TYPE_CHECKING:
