@@ -1,7 +1,7 @@
 # Prints what a host is configured to have and what it has, in sections. It runs as root, also in emergency mode.
 exec 2>/dev/null
 PATH=/usr/sbin:/usr/bin:/sbin:/bin
-section() { echo "==> $1"; }
+section() { printf '\036%s\n' "$1"; }
 settings() { grep -HvE '^[[:space:]]*([#;]|$)' "$@"; }
 
 section kernel

@@ -10,13 +10,12 @@ from pathlib import Path
 
 from nomad_testkit.ec2.machines.kernel.stock import is_stock_file
 from nomad_testkit.errors import MachineError
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, split_sections
 
 Run = Callable[[str], str]
 """Runs a shell script as the host's root, and returns its output."""
 FORWARDING = re.compile(r"net\.ipv4\.ip_forward|net\.ipv[46]\.conf\.[^.]+\.forwarding")
 """Docker and CNI turn these on, whatever is configured; setting one resets others."""
-_HEADING = "==> "
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,13 +86,7 @@ def observe(run: Run) -> Observation:
 
 def parse(output: str) -> dict[str, list[str]]:
     """Split a script's output into its sections. Raises MachineError if it is not complete."""
-    sections: dict[str, list[str]] = {}
-    lines: list[str] = []
-    for line in output.splitlines():
-        if line.startswith(_HEADING):
-            lines = sections.setdefault(line.removeprefix(_HEADING), [])
-        else:
-            lines.append(line)
+    sections = {heading: text.splitlines() for heading, text in split_sections(output)}
     if "end" not in sections:
         raise MachineError(f"the look at the virtual machine ended early, in {next(reversed(sections), 'its start')}")
     return sections

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Mapping
 from typing import Any
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.disk.grub_menu import MENU
 from nomad_testkit.errors import Cause, Ec2Error
-from nomad_testkit.files.scripts import script
+from nomad_testkit.files.scripts import script, with_variables
 from nomad_testkit.scenarios.boot import console
 from nomad_testkit.wait import Broken, Deadline
 
@@ -61,10 +60,9 @@ class BootProgress:
 
     def _glance(self, address: str) -> Broken | None:
         """Ask the host itself: with `quiet`, or without a serial console, it prints nothing."""
+        glance = with_variables(script(__file__, "glance.sh"), ADDRESS=address, PORT=f"{self._ssh_port:04X}")
         try:
-            facts = self.run(
-                f"ADDRESS={shlex.quote(address)} PORT={self._ssh_port:04X}\n{script(__file__, 'glance.sh')}"
-            ).split()
+            facts = self.run(glance).split()
         except Ec2Error:  # it reboots
             return None
         finally:

@@ -1,7 +1,7 @@
 # Functions that try a setting on a host. Each prints a section whose first line is the result.
 exec 2>/dev/null
 PATH=/usr/sbin:/usr/bin:/sbin:/bin
-section() { echo "==> $1"; }
+section() { printf '\036%s\n' "$1"; }
 
 # KEY PATH: the value as it is.
 read_sysctl() {

@@ -167,7 +167,11 @@ def test_qemu_has_to_be_installable_only_if_the_boot_was_asked_for(
 
 def test_a_look_that_ends_early_judges_nothing() -> None:
     with pytest.raises(MachineError, match="ended early, in fstab"):
-        parse("==> kernel\n6.1\n==> fstab\n")
+        parse("\036kernel\n6.1\n\036fstab\n")
+
+
+def test_a_file_without_a_final_newline_hides_no_section() -> None:
+    assert parse("\036fstab\na\036mounts\nb\n\036end\n") == {"fstab": ["a"], "mounts": ["b"], "end": []}
 
 
 def test_a_process_that_only_recovers_can_undo_the_launch() -> None:
