@@ -7,7 +7,7 @@ import logging
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
@@ -127,12 +127,14 @@ class Specifications:
         known = {volume["ID"] for volume in self._host_volumes(one)}
         command = [str(self._nomad), *self._arguments(one, name)]
         why = why_it_fails(command, environment, seconds=_COMMAND_SECONDS)
+        delete = partial(_delete, self._cluster, f"the {one.kind} of {one.file.name}", namespace=one.namespace)
         for volume in self._host_volumes(one):  # one that is not ready in time exists too
             if volume["ID"] not in known:
                 self._volumes[one] = volume
-                self._stack.callback(_delete, self._cluster, one, f"/v1/volume/host/{volume['ID']}")
+                # Nomad asks a volume's client to delete it, and waits in vain for one that is terminated.
+                self._stack.callback(delete, f"/v1/volume/host/{volume['ID']}", force="true")
         if not why and one.kind != "host volume":
-            self._stack.callback(_delete, self._cluster, one, _api_path(one, name))
+            self._stack.callback(delete, _api_path(one, name))
         return f"`nomad` {why}" if why else ""
 
     @cached_property
@@ -219,25 +221,16 @@ def _api_path(one: Specification, name: str) -> str:
     return f"/v1/var/{quote(name)}" if one.kind == "variable" else _API_PATHS[one.kind] + in_path(name)
 
 
-def _delete(cluster: Cluster, one: Specification, path: str) -> None:
-    # Nomad asks a volume's client to delete it, and waits in vain for one that is terminated.
-    force = {"force": "true"} if one.kind == "host volume" else {}
+def _delete(cluster: Cluster, what: str, path: str, **params: str) -> None:
     try:
-        cluster.nomad.delete(path, namespace=one.namespace, **force)
-    except AgentApiError as error:  # such as a namespace in which the pre-script has put a variable
-        logger.warning("the %s of %s is left in the cluster: %s", one.kind, one.file.name, error)
+        cluster.nomad.delete(path, **params)
+    except AgentApiError as error:  # such as a namespace in which somebody has put a job or a variable meanwhile
+        logger.warning("%s is left in the cluster: %s", what, error)
 
 
 def provide_namespace(cluster: Cluster, name: str, stack: ExitStack) -> None:
     """Create a namespace unless it exists; `stack` then deletes it. Raises AgentApiError."""
-
-    def delete() -> None:
-        try:
-            cluster.nomad.delete(path)
-        except AgentApiError as error:  # such as one in which somebody has put a job meanwhile
-            logger.warning("the namespace %s is left in the cluster: %s", name, error)
-
     path = f"/v1/namespace/{in_path(name)}"
     if name != "default" and name not in {one["Name"] for one in cluster.nomad.get("/v1/namespaces")}:
         cluster.nomad.put(path, {"Name": name})
-        stack.callback(delete)
+        stack.callback(_delete, cluster, f"the namespace {name}", path)
