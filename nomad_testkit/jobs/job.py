@@ -253,7 +253,7 @@ class Job(BaseJob):
         for job in self._with_dispatched():
             job._crashes.save_crash()
         deadline = within if isinstance(within, Deadline) else Deadline.after(within)
-        Stop(self, self._gone).run(deadline, purge=purge)
+        Stop(self).run(deadline, purge=purge)
 
 
 @contextmanager

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -29,8 +29,6 @@ class Stop:
     """The stop of one job; see `Job.stop`."""
 
     _job: BaseJob
-    _gone: Callable[[], Collection[str]]
-    """Returns the addresses of hosts that no longer run."""
 
     def run(self, deadline: Deadline, *, purge: bool) -> None:
         """Stop the job first, so that it starts no more children. Raises AgentApiError and WaitTimeout."""
@@ -98,7 +96,7 @@ class Stop:
     def _dead_nodes(self) -> set[str]:
         """List the nodes that will not report the end of an allocation, which Nomad then shows as running for good."""
         with suppress(AgentApiError):  # a token may lack node:read
-            gone = self._gone()
+            gone = self._job._gone()
             return {
                 node["ID"] for node in self._job.nomad.nodes() if node["Status"] == "down" or node["Address"] in gone
             }

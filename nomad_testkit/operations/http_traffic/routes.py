@@ -120,9 +120,8 @@ class Routes:
 
     def host_of(self, endpoint: Endpoint) -> Host | None:
         """Return the running host of an instance."""
-        hosts = {host.instance_id: host for host in self._cluster.hosts}
-        found = HostIndex(hosts.values()).find(endpoint.node if endpoint.node.name else Listed("", endpoint.address))
-        return hosts[found.instance_id] if found else None
+        node = endpoint.node if endpoint.node.name else Listed("", endpoint.address)
+        return HostIndex(self._cluster.hosts).host(node)
 
     def close(self) -> None:
         """End all senders."""
