@@ -193,20 +193,11 @@ def _remove_leftovers(parent: Path) -> None:
 def _inventory(content: Path) -> dict[str, list[str | int]]:
     """List all files in `content`: their types, and the sizes of regular files."""
     files: dict[str, list[str | int]] = {}
-    for path, entry in _walk(content):
-        status = entry.stat(follow_symlinks=False)
+    for path in content.rglob("*"):
+        status = path.lstat()
         kind = stat.filemode(status.st_mode)[0]
-        files[path] = [kind, status.st_size] if kind == "-" else [kind]
+        files[str(path.relative_to(content))] = [kind, status.st_size] if kind == "-" else [kind]
     return files
-
-
-def _walk(folder: Path, prefix: str = "") -> Iterator[tuple[str, os.DirEntry[str]]]:
-    with os.scandir(folder) as entries:
-        for entry in entries:
-            path = prefix + entry.name
-            yield path, entry
-            if entry.is_dir(follow_symlinks=False):
-                yield from _walk(Path(entry.path), path + "/")
 
 
 def _damage(content: Path, files: Mapping[str, list[str | int]]) -> str:
