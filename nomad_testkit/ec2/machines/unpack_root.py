@@ -66,52 +66,45 @@ def check_root(folder: Path, source: Path) -> str:
     return found
 
 
-def source_format(source: Path) -> str:
-    """Return the kind of a source: folder, tar, oci-folder, oci-archive, raw or qcow2. Raises UsageError."""
-    if not source.exists():
-        raise UsageError(f"there is no image at {source}; expected {_KINDS}")
-    if source.is_dir():
-        return "oci-folder" if (source / _OCI_LAYOUT).is_file() else "folder"
-    if not source.is_file():
-        raise UsageError(f"{source} is neither a file nor a folder; expected {_KINDS}")
-    with source.open("rb") as file:
-        start = file.read(4)
-    if start == _QCOW2:
-        return "qcow2"
-    if _has(source, "*"):
-        return "oci-archive" if _has(source, _OCI_LAYOUT) else "tar"
-    return "raw"
-
-
 def unpack(source: Path, folder: Path) -> None:
     """Unpack a source into an empty folder, with temporary files beside it."""
-    kind = source_format(source)
+    if not source.exists():
+        raise UsageError(f"there is no image at {source}; expected {_KINDS}")
     work = folder.parent / "work"
     work.mkdir()
     try:
-        if kind == "folder":
-            _copy(source, folder)
-        elif kind == "tar":
-            _extract(source, folder)
-            if (disk := _only_disk(folder)) is not None:
-                _copy_disk(disk.rename(work / "disk"), source, folder, work)
-        elif kind.startswith("oci"):
-            layout = source
-            if kind == "oci-archive":
-                layout = work / "layout"
-                layout.mkdir()
-                _extract(source, layout)
-            _unpack_oci(source, layout, folder)
+        if source.is_file():
+            _unpack_file(source, folder, work)
+        elif not source.is_dir():
+            raise UsageError(f"{source} is neither a file nor a folder; expected {_KINDS}")
+        elif (source / _OCI_LAYOUT).is_file():
+            _unpack_oci(source, source, folder)
         else:
-            disk = source
-            if kind == "qcow2":
-                disk = work / "disk"
-                _convert(source, disk)
-            _copy_disk(disk, source, folder, work)
+            _copy(source, folder)
     finally:
         shutil.rmtree(work)
     container_storage.adopt(folder)
     _remove_devices(source, folder)
+
+
+def _unpack_file(source: Path, folder: Path, work: Path) -> None:
+    """Unpack a qcow2 disk, a raw disk, an OCI archive or a tar."""
+    with source.open("rb") as file:
+        start = file.read(4)
+    if start == _QCOW2:
+        _convert(source, work / "disk")
+        _copy_disk(work / "disk", source, folder, work)
+    elif not _has(source, "*"):  # no archive, so a raw disk
+        _copy_disk(source, source, folder, work)
+    elif _has(source, _OCI_LAYOUT):
+        layout = work / "layout"
+        layout.mkdir()
+        _extract(source, layout)
+        _unpack_oci(source, layout, folder)
+    else:
+        _extract(source, folder)
+        if (disk := _only_disk(folder)) is not None:
+            _copy_disk(disk.rename(work / "disk"), source, folder, work)
 
 
 def _only_disk(folder: Path) -> Path | None:
