@@ -260,8 +260,9 @@ def test_the_next_import_removes_what_a_killed_one_left(root: Path, tmp_path: Pa
 def test_only_the_reader_of_a_disk_sees_its_mount(root: Path, tmp_path: Path) -> None:
     disk = as_disk(root, tmp_path / "disk.raw")
     code = (
-        "import sys; from pathlib import Path; from nomad_testkit.ec2.machines.disk_image import root_of_disk\n"
-        f"with root_of_disk(Path({str(disk)!r}), Path('disk'), Path({str(tmp_path)!r})) as found:\n"
+        "import sys; from pathlib import Path; from nomad_testkit.ec2.machines.disk_image import find_root, mounted\n"
+        f"disk = Path({str(disk)!r})\n"
+        f"with mounted(disk, find_root(disk, disk), disk, Path({str(tmp_path)!r}, 'mounted')) as found:\n"
         "    print((found / 'etc/file').read_text(), flush=True); sys.stdin.read()\n"
     )
 

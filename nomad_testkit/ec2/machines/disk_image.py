@@ -6,16 +6,15 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from nomad_testkit.ec2.machines.disk.layout import BOOT_TYPE
+from nomad_testkit.ec2.machines.disk.layout import BOOT_TYPE, SECTOR
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.scripts import script
 from nomad_testkit.programs import complete
 
-_SECTOR = 512
 _NO_ROOT = (BOOT_TYPE, "82", "0657fd6d-a4ab-43c4-84e5-0933c84b4f4f")
 """The types of partitions for /boot and swap, which may have the root's file system, or an old one."""
 _ROOTS = ("ext2", "ext3", "ext4", "xfs", "btrfs")
@@ -33,23 +32,8 @@ class Partition:
 
 
 @contextmanager
-def root_of_disk(disk: Path, source: Path, work: Path) -> Iterator[Path]:
-    """Mount the root file system of a raw disk read-only for the block. Raises UsageError, which names `source`."""
-    with _mounted(disk, find_root(disk, source), source, work / "mounted") as root:
-        yield root
-
-
-@contextmanager
-def boot_of_disk(disk: Path, source: Path, work: Path) -> Iterator[Path | None]:
-    """Mount a disk's separate /boot, which Ubuntu has since 24.04, as `root_of_disk` does; None if it has none."""
-    boots = [one for one in _volumes(disk) if one.kind == BOOT_TYPE and _content(disk, one.offset) in _ROOTS]
-    with _mounted(disk, boots[0], source, work / "boot") if len(boots) == 1 else nullcontext() as boot:
-        yield boot
-
-
-@contextmanager
-def _mounted(disk: Path, root: Partition, source: Path, folder: Path) -> Iterator[Path]:
-    """Mount a partition on a new folder.
+def mounted(disk: Path, root: Partition, source: Path, folder: Path) -> Iterator[Path]:
+    """Mount a partition read-only on a new folder for the block. Raises UsageError, which names `source`.
 
     It is mounted in separate namespaces, whose processes end with this one, so the kernel always unmounts it.
     """
@@ -103,6 +87,12 @@ def find_root(disk: Path, source: Path) -> Partition:
     return roots[0]
 
 
+def find_boot(disk: Path) -> Partition | None:
+    """Find a disk's separate /boot, which Ubuntu has since 24.04; None if it has none."""
+    boots = [one for one in _volumes(disk) if one.kind == BOOT_TYPE and _content(disk, one.offset) in _ROOTS]
+    return boots[0] if len(boots) == 1 else None
+
+
 def _volumes(disk: Path) -> list[Partition]:
     whole = Partition("file system", 0, 0)
     if _content(disk, 0):
@@ -111,7 +101,7 @@ def _volumes(disk: Path) -> list[Partition]:
     if done.returncode:
         return [whole]
     table = json.loads(done.stdout)["partitiontable"]
-    sector = table.get("sectorsize", _SECTOR)
+    sector = table.get("sectorsize", SECTOR)
     return [
         Partition(f"partition {number}", part["start"] * sector, part["size"] * sector, part["type"].lower())
         for number, part in enumerate(table.get("partitions", ()), 1)

@@ -17,7 +17,7 @@ from typing import Any
 from nomad_testkit.downloads.architecture import ON_EC2, elf_architecture, machine_architecture
 from nomad_testkit.ec2.machines import container_storage
 from nomad_testkit.ec2.machines.disk.importing import keep_disk, keep_expected
-from nomad_testkit.ec2.machines.disk_image import boot_of_disk, find_root, root_of_disk
+from nomad_testkit.ec2.machines.disk_image import find_boot, find_root, mounted
 from nomad_testkit.ec2.machines.image_root import ImageRoot, is_plain_folder, remove_path
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.programs import complete, missing, run
@@ -115,16 +115,17 @@ def _only_disk(folder: Path) -> Path | None:
 
 def _copy_disk(disk: Path, source: Path, folder: Path, work: Path) -> None:
     need("sfdisk")
-    with root_of_disk(disk, source, work) as root:
-        _copy(root, folder)
-    point, has_boot = folder / "boot", False
+    root, boot = find_root(disk, source), None
+    with mounted(disk, root, source, work / "mounted") as files:
+        _copy(files, folder)
+    point = folder / "boot"
     # Only into an empty folder, in which no link can lead out of the root.
     if is_plain_folder(folder, "boot") and not any(point.iterdir()):
-        with boot_of_disk(disk, source, work) as boot:
-            if boot:
-                _copy(boot, point)
-                has_boot = True
-    keep_disk(disk, folder, root_offset=find_root(disk, source).offset, has_boot=has_boot)
+        boot = find_boot(disk)
+    if boot:
+        with mounted(disk, boot, source, work / "boot") as files:
+            _copy(files, point)
+    keep_disk(disk, folder, root_offset=root.offset, has_boot=boot is not None)
 
 
 def need(program: str) -> str:
