@@ -7,7 +7,7 @@ import hashlib
 import shutil
 import tempfile
 import threading
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,7 @@ from nomad_testkit.ec2.machines.syscalls import detach_mount
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
 from nomad_testkit.ec2.machines.volume_tools import remove_tools
 from nomad_testkit.ec2.vpc.network import RESOLVER_ADDRESSES
-from nomad_testkit.errors import ImageError
+from nomad_testkit.errors import ImageError, MachineError, TestkitError
 from nomad_testkit.programs import run
 
 _CLOUD_INIT = {
@@ -295,20 +295,32 @@ class ImageStore:
             copy_layer(layers[0], folder)
             return
         self._folder.mkdir(exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix=".export-", dir=self._folder) as work:
-            names = [f"layer{number}" for number in range(len(layers))]
-            for name, layer in zip(names, layers, strict=True):
-                Path(work, name).symlink_to(layer)
-            merged = Path(work, "root")
-            merged.mkdir()
-            # Only overlayfs resolves whiteouts, renamed folders, and files of which a layer has only the inode.
-            options = f"ro,metacopy=on,lowerdir={':'.join(names)}"
-            run("mount", "-t", "overlay", "-o", options, image_id, merged, error=ImageError, cwd=Path(work))
-            try:
-                copy_layer(merged, folder)
-                container_storage.restore(layers, folder)
-            finally:
-                detach_mount(merged)
+        with merged(layers, self._folder, writable=False, error=ImageError) as tree:
+            copy_layer(tree, folder)
+            container_storage.restore(layers, folder)
+
+
+@contextlib.contextmanager
+def merged(
+    layers: tuple[Path, ...], parent: Path, *, writable: bool = True, error: type[TestkitError] = MachineError
+) -> Iterator[Path]:
+    """Yield an image's files as one directory; changes to it end with the block. Raises `error`."""
+    with tempfile.TemporaryDirectory(prefix=".merged-", dir=parent) as name:
+        work = Path(name)
+        lower = [f"layer{number}" for number in range(len(layers))]
+        for link, layer in zip(lower, layers, strict=True):
+            (work / link).symlink_to(layer)
+        for folder in ("upper", "work", "root"):
+            (work / folder).mkdir()
+        (work / "upper").chmod(0o755)
+        # Only overlayfs resolves whiteouts, renamed folders, and files of which a layer has only the inode.
+        access = "nodev,upperdir=upper,workdir=work" if writable else "ro"
+        options = f"{access},metacopy=on,lowerdir={':'.join(lower)}"
+        run("mount", "-t", "overlay", "-o", options, "image", "root", error=error, cwd=work)
+        try:
+            yield work / "root"
+        finally:
+            detach_mount(work / "root")
 
 
 def copy_layer(source: Path | str, target: Path) -> None:

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.ec2.machines.image_root import ImageRoot
-from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage
+from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage, merged
 from nomad_testkit.ec2.machines.machine import Machine
 from nomad_testkit.ec2.machines.qemu.guest import QemuGuest
-from nomad_testkit.ec2.machines.qemu.image import boot_facts, merged
+from nomad_testkit.ec2.machines.qemu.image import boot_facts
 from nomad_testkit.ec2.machines.runtime import Cloud, PowerAction
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
 from nomad_testkit.ec2.machines.volumes import VolumeStore

@@ -14,10 +14,10 @@ from nomad_testkit.ec2.machines import trust
 from nomad_testkit.ec2.machines.disk.layout import layout_of
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.record import Record
-from nomad_testkit.ec2.machines.layers import ImageStore
+from nomad_testkit.ec2.machines.layers import ImageStore, merged
 from nomad_testkit.ec2.machines.qemu import accelerator, additions, boot_code, disks, hardware
 from nomad_testkit.ec2.machines.qemu.bundled_image import undo_tuning
-from nomad_testkit.ec2.machines.qemu.image import boot_facts, merged
+from nomad_testkit.ec2.machines.qemu.image import boot_facts
 from nomad_testkit.ec2.machines.qemu.jail import Jail
 from nomad_testkit.ec2.machines.qemu.process import QemuProcess
 from nomad_testkit.ec2.machines.qemu.tap import Tap

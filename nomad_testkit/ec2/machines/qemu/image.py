@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
-import tempfile
-from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,9 +11,6 @@ from nomad_testkit.ec2.machines.disk import grub_menu
 from nomad_testkit.ec2.machines.disk.layout import BOOT, ROOT, Layout, layout_of
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.modules import find_module
-from nomad_testkit.ec2.machines.syscalls import detach_mount
-from nomad_testkit.errors import MachineError
-from nomad_testkit.programs import run
 
 NO_KERNEL = "the AMI has no kernel"
 TUN = Path("/dev/net/tun")
@@ -37,25 +31,6 @@ class BootFacts:
     """The kernel that is meant to run."""
     why_expected: str = ""
     """What makes that one the expected kernel, with the file to change."""
-
-
-@contextlib.contextmanager
-def merged(layers: tuple[Path, ...], parent: Path) -> Iterator[Path]:
-    """Yield an image's files as one directory; changes to it end with the block. Raises MachineError."""
-    with tempfile.TemporaryDirectory(prefix=".merged-", dir=parent) as name:
-        work = Path(name)
-        lower = [f"layer{number}" for number in range(len(layers))]
-        for link, layer in zip(lower, layers, strict=True):
-            (work / link).symlink_to(layer)
-        for folder in ("upper", "work", "root"):
-            (work / folder).mkdir()
-        (work / "upper").chmod(0o755)
-        options = f"nodev,metacopy=on,lowerdir={':'.join(lower)},upperdir=upper,workdir=work"
-        run("mount", "-t", "overlay", "-o", options, "image", "root", error=MachineError, cwd=work)
-        try:
-            yield work / "root"
-        finally:
-            detach_mount(work / "root")
 
 
 def boot_facts(root: ImageRoot) -> BootFacts:
