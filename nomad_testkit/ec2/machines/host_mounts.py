@@ -45,7 +45,7 @@ def show_files(init: int, files: Mapping[str, Path]) -> None:
             for target, mount in mounts.items():
                 attach_mount(mount, Path(target))
 
-        _on_host(init, attach)
+        on_host(init, attach)
 
 
 def show_folder(init: int, source: Path, target: Path, links: tuple[Path, ...], *, node: bool = False) -> None:
@@ -78,7 +78,7 @@ def show_folder(init: int, source: Path, target: Path, links: tuple[Path, ...], 
             namespace = os.open(users, os.O_RDONLY | os.O_CLOEXEC)
             stack.callback(os.close, namespace)
             map_owners(mount, namespace)
-        _on_host(init, attach)
+        on_host(init, attach)
 
 
 def hide_folder(init: int, target: Path, links: tuple[Path, ...]) -> None:
@@ -90,7 +90,7 @@ def hide_folder(init: int, target: Path, links: tuple[Path, ...]) -> None:
             if link.is_symlink() or link.is_block_device():
                 link.unlink()
 
-    _on_host(init, detach)
+    on_host(init, detach)
 
 
 def show_sysfs(init: int) -> None:
@@ -112,7 +112,7 @@ def show_sysfs(init: int) -> None:
     _in_thread(attach)
 
 
-def _on_host(init: int, work: Callable[[], object]) -> None:
+def on_host(init: int, work: Callable[[], object]) -> None:
     """Call `work` in a thread of its own, to which all paths are those of the host."""
 
     def run() -> None:

@@ -14,7 +14,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import TypeVar
 
-from nomad_testkit.ec2.machines.host_mounts import show_files
+from nomad_testkit.ec2.machines.host_mounts import on_host, show_files
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel import calls
 from nomad_testkit.ec2.machines.kernel.fuse import DEVICE, FileSystem, Tree
@@ -24,14 +24,7 @@ from nomad_testkit.ec2.machines.kernel.record import SYS_FILES, SYSCTLS, UNAVAIL
 from nomad_testkit.ec2.machines.kernel.settings import HUGE_PAGES, PROC_SYS, REAL_SYSCTLS, Settings, Sysctls
 from nomad_testkit.ec2.machines.kernel.stock import is_stock_process, is_stock_value, stock_sysctls
 from nomad_testkit.ec2.machines.kernel.swap import Swap
-from nomad_testkit.ec2.machines.syscalls import (
-    act_as,
-    attach_mount,
-    clone_tree,
-    enter_ipc,
-    enter_mounts,
-    enter_network,
-)
+from nomad_testkit.ec2.machines.syscalls import act_as, attach_mount, clone_tree, enter_ipc, enter_network
 from nomad_testkit.errors import MachineError
 from nomad_testkit.programs import run
 
@@ -124,11 +117,9 @@ class HostKernel:
             # Another process looks the folder up, so that the kernel knows it when this one mounts there.
             folder = f"/proc/{os.getpid()}/fd/{mounts[PROC_SYS]}/{REAL_SYSCTLS}"
             run("test", "-d", folder, error=MachineError)
-            with ThreadPoolExecutor(1, thread_name_prefix="mounts on a host") as thread:
-                thread.submit(self._attach, init, mounts).result()
+            on_host(init, partial(self._attach, mounts))
 
-    def _attach(self, init: int, mounts: dict[Path, int]) -> None:
-        enter_mounts(Path(f"/proc/{init}/ns/mnt"))
+    def _attach(self, mounts: dict[Path, int]) -> None:
         # Only in a user namespace does the kernel itself refuse all that is not the host's own.
         with clone_tree(PROC_SYS, writable=bool(self._base)) as real:
             attach_mount(mounts.pop(PROC_SYS), PROC_SYS)
