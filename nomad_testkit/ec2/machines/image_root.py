@@ -31,9 +31,7 @@ class ImageRoot:
 
     def is_link(self, name: str) -> bool:
         """Whether this path is a symbolic link."""
-        with contextlib.suppress(OSError), self._parent(name) as folder:
-            return _kind_in(folder, Path(name).name) == stat.S_IFLNK
-        return False
+        return self.link(name) is not None
 
     def is_file(self, name: str) -> bool:
         """Whether this path leads to a regular file."""
@@ -41,10 +39,9 @@ class ImageRoot:
 
     def link(self, name: str) -> str | None:
         """Return the target of a symbolic link; None if this path is not a link."""
-        if not self.is_link(name):
-            return None
-        with self._parent(name) as folder:
+        with contextlib.suppress(OSError), self._parent(name) as folder:
             return os.readlink(Path(name).name, dir_fd=folder)
+        return None
 
     def start(self, name: str, count: int) -> bytes | None:
         """Read the first `count` bytes of a regular file, -1 for all; None if there is no such file."""
