@@ -16,8 +16,7 @@ from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 from nomad_testkit.errors import ImageError
 from nomad_testkit.programs import run
-from nomad_testkit.targets.embedded.image_builder import FOLDER, save, upload_scripts
-from nomad_testkit.targets.embedded.single_host import single_host
+from nomad_testkit.targets.embedded.image_builder import FOLDER, building_layer
 
 if TYPE_CHECKING:
     from nomad_testkit.downloads.cache import Cache
@@ -42,13 +41,12 @@ def docker_image(cache: Cache, below: str, layers: Sequence[Path], *, region: st
     def build(folder: Path) -> None:
         progress("building the image with Docker, once: about 1 min")
         packages = debian_packages(cache, PACKAGES, progress)
-        with single_host(LocalImage(below, below, tuple(layers), architecture=architecture), region=region) as host:
-            upload_scripts(host.ssh)
+        image = LocalImage(below, below, tuple(layers), architecture=architecture)
+        with building_layer(folder / "layer", image, region=region) as ssh:
             for package in packages:
-                host.ssh.put(package, f"{FOLDER}/{package.name}")
+                ssh.put(package, f"{FOLDER}/{package.name}")
             script = f"python3 {FOLDER}/install_docker.py --package-dir {FOLDER}"
-            host.ssh.run(script, sudo=True, timeout=_SECONDS)
-            save(host, folder / "layer")
+            ssh.run(script, sudo=True, timeout=_SECONDS)
 
     content = cache.get("docker-image", _key(below), build, progress)
     description = "Debian with Consul, Nomad, Docker and the CNI plugins"

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import hashlib
 import tempfile
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,7 +19,7 @@ from nomad_testkit.downloads.agents.mirror import pack
 from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 from nomad_testkit.modules.bundle import host_scripts
-from nomad_testkit.targets.embedded.single_host import SingleHost, await_state, single_host
+from nomad_testkit.targets.embedded.single_host import await_state, single_host
 
 if TYPE_CHECKING:
     from nomad_testkit.downloads.agents import Agent
@@ -74,34 +75,31 @@ def image_key(below: LocalImage, agents: Sequence[Agent]) -> dict[str, str]:
 def _build(layer: Path, below: LocalImage, agents: Sequence[Agent], region: str, progress: Progress) -> None:
     progress("building the image with Consul and Nomad")
     with (
-        single_host(below, region=region) as host,
+        building_layer(layer, below, region=region) as ssh,
         tempfile.TemporaryDirectory(prefix="nomad-testkit-image-") as folder,
     ):
-        _install(host.ssh, agents, Path(folder), progress)
-        save(host, layer)
+        _install(ssh, agents, Path(folder), progress)
 
 
-def upload_scripts(ssh: SshConnection) -> None:
-    """Copy the host scripts to `FOLDER` on a host."""
-    ssh.run(f"mkdir -m 0700 {FOLDER}")
-    for script in host_scripts():
-        ssh.put(script, f"{FOLDER}/{script.name}")
-
-
-def save(host: SingleHost, layer: Path) -> None:
-    """Seal and stop a host that has the scripts, and save its changes as a layer."""
-    host.ssh.run(f"python3 {FOLDER}/seal_image.py", sudo=True)
-    host.ssh.close()
-    ec2 = host.cloud.client("ec2")
-    ec2.stop_instances(InstanceIds=[host.instance_id])
-    await_state(ec2, host.instance_id, "stopped")
-    image = ec2.create_image(InstanceId=host.instance_id, Name="nomad-consul")["ImageId"]
-    await_state(ec2, image, "available")
-    host.cloud.save_image(image, layer)
+@contextmanager
+def building_layer(layer: Path, below: LocalImage, *, region: str) -> Iterator[SshConnection]:
+    """Boot a host with the host scripts in `FOLDER`; after the block, seal it and save its changes as a layer."""
+    with single_host(below, region=region) as host:
+        host.ssh.run(f"mkdir -m 0700 {FOLDER}")
+        for script in host_scripts():
+            host.ssh.put(script, f"{FOLDER}/{script.name}")
+        yield host.ssh
+        host.ssh.run(f"python3 {FOLDER}/seal_image.py", sudo=True)
+        host.ssh.close()
+        ec2 = host.cloud.client("ec2")
+        ec2.stop_instances(InstanceIds=[host.instance_id])
+        await_state(ec2, host.instance_id, "stopped")
+        image = ec2.create_image(InstanceId=host.instance_id, Name="nomad-consul")["ImageId"]
+        await_state(ec2, image, "available")
+        host.cloud.save_image(image, layer)
 
 
 def _install(ssh: SshConnection, agents: Sequence[Agent], folder: Path, progress: Progress) -> None:
-    upload_scripts(ssh)
     for agent in agents:
         progress(f"installing {agent.name} {agent.version} on the image")
         archive = pack(agent, folder / f"{agent.name}.zip")
