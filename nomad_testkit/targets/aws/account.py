@@ -200,7 +200,26 @@ class AwsSession:
 
     def credentials_end(self) -> CredentialsEnd:
         """Return when the credentials end for good; botocore renews some by itself."""
-        return credentials_end(self._session._session, asks_for_code=self._asks_for_code())
+        session = self._session._session
+        credentials = session.get_credentials()
+        if credentials is None:
+            return CredentialsEnd()
+        until = getattr(credentials, "_expiry_time", None)
+        method = credentials.method
+        if method == "assume-role-with-web-identity":
+            # Each renewal needs the token in the file. Kubernetes renews it, and a CI writes it once.
+            renewable = _token_end(session)
+            until = max(until, renewable) if until and renewable else None
+        elif method == "sso":
+            until = _login_end(session)
+        elif method == "env":
+            until = until or _time(os.environ.get("AWS_CREDENTIAL_EXPIRATION"))
+        elif method != "assume-role" or not self._asks_for_code():  # nobody can be asked for an MFA code later
+            until = None
+        if until is not None:
+            return CredentialsEnd((until - datetime.now(UTC)).total_seconds())
+        fixed = method in ("env", "shared-credentials-file", "config-file")
+        return CredentialsEnd(unknown=fixed and bool(credentials.get_frozen_credentials().token))
 
     @property
     def credentials_source(self) -> str:
@@ -331,32 +350,6 @@ class CredentialsEnd:
     """Seconds until then; None if they last, or if it is unknown."""
     unknown: bool = False
     """Whether they belong to a session that does not say when it ends."""
-
-
-def credentials_end(session: Any, *, asks_for_code: bool) -> CredentialsEnd:
-    """Return when the credentials of a botocore session end.
-
-    `asks_for_code` tells that they can only be renewed with an MFA code, for which nobody can be asked later.
-    """
-    credentials = session.get_credentials()
-    if credentials is None:
-        return CredentialsEnd()
-    until = getattr(credentials, "_expiry_time", None)
-    method = credentials.method
-    if method == "assume-role-with-web-identity":
-        # Each renewal needs the token in the file. Kubernetes renews it, and a CI writes it once.
-        renewable = _token_end(session)
-        until = max(until, renewable) if until and renewable else None
-    elif method == "sso":
-        until = _login_end(session)
-    elif method == "env":
-        until = until or _time(os.environ.get("AWS_CREDENTIAL_EXPIRATION"))
-    elif method != "assume-role" or not asks_for_code:
-        until = None
-    if until is not None:
-        return CredentialsEnd((until - datetime.now(UTC)).total_seconds())
-    fixed = method in ("env", "shared-credentials-file", "config-file")
-    return CredentialsEnd(unknown=fixed and bool(credentials.get_frozen_credentials().token))
 
 
 def _token_end(session: Any) -> datetime | None:
