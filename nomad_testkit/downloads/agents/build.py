@@ -6,7 +6,6 @@ import hashlib
 import json
 import re
 import zipfile
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,7 +13,6 @@ from nomad_testkit.downloads.agents import golang
 from nomad_testkit.downloads.agents.binary import AgentName
 from nomad_testkit.downloads.agents.versions import KNOWN
 from nomad_testkit.errors import Requirement
-from nomad_testkit.events import Progress
 
 _PINS = Path(__file__).parent / "gomod"
 _DISCOVERY = "github.com/hashicorp/go-discover"
@@ -71,17 +69,11 @@ def preflight(name: AgentName, version: str) -> list[Requirement]:
                 f"use version {' or '.join(pinned)}, or name a binary of version {version}",
             )
         ]
-    return golang.preflight(_program(name, version))
+    return golang.preflight(program(name, version))
 
 
-def build(
-    name: AgentName, version: str, folder: Path, progress: Progress, *, meanwhile: Callable[[], object] = bool
-) -> Path:
-    """Build `name` in one of its pinned versions into `folder` and return the binary's path; see `golang.build`."""
-    return golang.build(_program(name, version), folder, progress, meanwhile=meanwhile)
-
-
-def _program(name: AgentName, version: str) -> golang.GoProgram:
+def program(name: AgentName, version: str) -> golang.GoProgram:
+    """Return what Go builds for `name` in one of its pinned versions."""
     recipe = _RECIPES[name]
     return golang.GoProgram(
         name,

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 
-from nomad_testkit.downloads.agents import build, conda, release
+from nomad_testkit.downloads.agents import build, conda, golang, release
 from nomad_testkit.downloads.agents.binary import Agent, AgentName, Source, require_agent
 from nomad_testkit.downloads.agents.versions import known
 from nomad_testkit.downloads.architecture import machine_architecture
@@ -77,7 +77,7 @@ def _get(
             progress(f"no package of {name} {version}: {error}")
     if lacking:
         raise AgentSourceError(f"{name} {version} is not available. {_obstacles(name, reasons)}")
-    return made("build", partial(build.build, name, version, progress=progress, meanwhile=meanwhile))
+    return made("build", partial(golang.build, build.program(name, version), progress=progress, meanwhile=meanwhile))
 
 
 def next_source(name: AgentName, version: str | None, *, cache: Cache) -> Source | None:

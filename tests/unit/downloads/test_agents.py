@@ -420,7 +420,9 @@ def test_a_builds_progress(go: FakeGo, tmp_path: Path, lines: list[str], monkeyp
 
     (tmp_path / "made").mkdir()
     made, early = tmp_path / "made" / "nomad", []
-    built = build.build("nomad", "1.6.1", made.parent, progress, meanwhile=lambda: early.append(made.exists()))
+    built = golang.build(
+        build.program("nomad", "1.6.1"), made.parent, progress, meanwhile=lambda: early.append(made.exists())
+    )
     assert (built, early) == (made, [False])
     assert lines[-1].startswith("a build of nomad 1.6.1: ")
 
@@ -440,7 +442,9 @@ def test_a_build_whose_download_stalls_or_breaks_is_restarted(
     monkeypatch.setattr(golang, "ATTEMPTS", 1000)  # on a busy machine any attempt can seem to stall
     go.answers("go1.26.8 local", f'if mkdir once 2>/dev/null; then {first}; fi; : > "$out"')
     (tmp_path / "made").mkdir()
-    assert build.build("nomad", "1.6.1", tmp_path / "made", lines.append, meanwhile=lambda: lines.append("")).exists()
+    assert golang.build(
+        build.program("nomad", "1.6.1"), tmp_path / "made", lines.append, meanwhile=lambda: lines.append("")
+    ).exists()
     assert "a download for nomad 1.6.1 stalled or broke; attempt 2 of 1000" in lines
     assert lines.count("") == 1
 
@@ -465,7 +469,7 @@ def test_an_interrupted_build_ends_gos_children(go: FakeGo, tmp_path: Path, monk
 
     (tmp_path / "made").mkdir()
     with pytest.raises(KeyboardInterrupt):
-        build.build("nomad", "1.6.1", tmp_path / "made", interrupt)
+        golang.build(build.program("nomad", "1.6.1"), tmp_path / "made", interrupt)
     assert os.read(reader, 99) == b"started\n"
     # A pipe ends with the last process that can write to it.
     assert select.select([reader], [], [], 120)[0]
