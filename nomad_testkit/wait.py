@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import logging
 import math
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -231,6 +232,24 @@ def pending_on(
 
 pending_if_transient = pending_on(AgentApiError, when=lambda error: error.is_transient)
 """Decorates a probe that outlasts an election or a restart, but not a refusal."""
+
+
+@contextmanager
+def repeating(work: Callable[[], object], interval: float, name: str) -> Iterator[None]:
+    """Call `work` in a thread after each `interval` seconds of the block, whose end waits for a call in progress."""
+    over = threading.Event()
+
+    def repeat() -> None:
+        while not over.wait(interval):
+            work()
+
+    thread = threading.Thread(target=repeat, name=name, daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        over.set()
+        thread.join()
 
 
 def is_seconds(value: object) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -13,6 +12,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.elections import elections
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.events import ClusterEvent, StepEvent, emit, has_listeners, under_way
+from nomad_testkit.wait import repeating
 
 logger = logging.getLogger(__name__)
 
@@ -43,20 +43,14 @@ def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iter
             note_hosts(cluster)
 
 
-@contextmanager
-def _progress(what: str) -> Iterator[None]:
+def _progress(what: str) -> AbstractContextManager[None]:
     """Log now and then that a step is not over."""
-    over, began = threading.Event(), time.monotonic()
+    began = time.monotonic()
 
     def report() -> None:
-        while not over.wait(PROGRESS_SECONDS):
-            logger.info("step: %s, for %.0f s now", what, time.monotonic() - began)
+        logger.info("step: %s, for %.0f s now", what, time.monotonic() - began)
 
-    threading.Thread(target=report, name="report progress", daemon=True).start()
-    try:
-        yield
-    finally:
-        over.set()
+    return repeating(report, PROGRESS_SECONDS, "report progress")
 
 
 def draining(cluster: Cluster, *hosts: Host) -> AbstractContextManager[None]:

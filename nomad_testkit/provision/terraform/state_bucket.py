@@ -9,7 +9,6 @@ from __future__ import annotations
 import io
 import json
 import os
-import threading
 import zipfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -26,6 +25,7 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.base import Target, is_real_account
+from nomad_testkit.wait import repeating
 
 INTERVAL = 0.5
 """Seconds between two looks at the state file. The sweep finds by tag what a lost machine had not uploaded yet."""
@@ -85,7 +85,7 @@ def state_kept(workspace: Workspace, context: Context) -> Iterator[None]:
     if bucket is None:
         yield
         return
-    done, uploaded = threading.Event(), b""
+    uploaded = b""
 
     def upload(*, last: bool = False) -> None:
         nonlocal uploaded
@@ -98,17 +98,10 @@ def state_kept(workspace: Workspace, context: Context) -> Iterator[None]:
             if last and not isinstance(error, FileNotFoundError):
                 context.progress(f"warning: the last state is not in {bucket.name}: {describe_error(error)}")
 
-    def follow() -> None:
-        while not done.wait(INTERVAL):
-            upload()
-
-    thread = threading.Thread(target=follow, name="upload state", daemon=True)
-    thread.start()
     try:
-        yield
+        with repeating(upload, INTERVAL, "upload state"):
+            yield
     finally:
-        done.set()
-        thread.join()
         upload(last=True)
 
 

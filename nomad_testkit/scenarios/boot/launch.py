@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import threading
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any
@@ -26,6 +25,7 @@ from nomad_testkit.faults.scaling import (
 )
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import as_target, find_instances
+from nomad_testkit.wait import repeating
 
 _WOULD_END_IT = ["HealthCheck", "ReplaceUnhealthy", "AZRebalance", "AlarmNotification", "ScheduledActions"]
 """The processes of a group that could terminate a host which is slow to boot."""
@@ -65,26 +65,20 @@ def _from_group(cluster: Cluster, group: Mapping[str, Any]) -> Iterator[str]:
             _cut_power(cluster, new[0])
 
 
-@contextmanager
-def _heartbeats(cluster: Cluster, group: str, instance_id: str) -> Iterator[None]:
+def _heartbeats(cluster: Cluster, group: str, instance_id: str) -> AbstractContextManager[None]:
     """Keep a group's lifecycle hooks from abandoning a host that is slower than on EC2."""
-    autoscaling, is_over = as_target(cluster.target).client("autoscaling"), threading.Event()
+    autoscaling = as_target(cluster.target).client("autoscaling")
     hooks = autoscaling.describe_lifecycle_hooks(AutoScalingGroupName=group)["LifecycleHooks"]
     names = [hook["LifecycleHookName"] for hook in hooks if hook["LifecycleTransition"].endswith("LAUNCHING")]
 
     def beat() -> None:
-        while names and not is_over.wait(_HEARTBEAT_SECONDS):
-            for name in names:
-                with suppress(*AWS_ERRORS):  # the host has completed the action
-                    autoscaling.record_lifecycle_action_heartbeat(
-                        AutoScalingGroupName=group, LifecycleHookName=name, InstanceId=instance_id
-                    )
+        for name in names:
+            with suppress(*AWS_ERRORS):  # the host has completed the action
+                autoscaling.record_lifecycle_action_heartbeat(
+                    AutoScalingGroupName=group, LifecycleHookName=name, InstanceId=instance_id
+                )
 
-    threading.Thread(target=beat, name="lifecycle heartbeats", daemon=True).start()
-    try:
-        yield
-    finally:
-        is_over.set()
+    return repeating(beat, _HEARTBEAT_SECONDS, "lifecycle heartbeats")
 
 
 def _cut_power(cluster: Cluster, instance_id: str) -> None:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from typing import Any
 
@@ -25,7 +24,7 @@ from nomad_testkit.targets.aws.capacity import capacity_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups_named
 from nomad_testkit.targets.base import as_target
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, repeating
 
 logger = logging.getLogger(__name__)
 
@@ -64,25 +63,16 @@ class RolloutWatch:
         while self._steps:
             self._steps.popitem()[1].close()
 
-    @contextmanager
-    def in_background(self) -> Iterator[None]:
+    def in_background(self) -> AbstractContextManager[None]:
         """Keep looking while the block runs, such as an apply."""
-        over = threading.Event()
 
         def watch() -> None:
-            while not over.wait(INTERVAL):
-                try:
-                    self.look()
-                except (TestkitError, *AWS_ERRORS) as error:  # the next look in the foreground reports it
-                    logger.debug("the rollout cannot be watched: %s", error)
+            try:
+                self.look()
+            except (TestkitError, *AWS_ERRORS) as error:  # the next look in the foreground reports it
+                logger.debug("the rollout cannot be watched: %s", error)
 
-        thread = threading.Thread(target=watch, name="watch rollout", daemon=True)
-        thread.start()
-        try:
-            yield
-        finally:
-            over.set()
-            thread.join()
+        return repeating(watch, INTERVAL, "watch rollout")
 
     def look(self) -> Ok[None] | Pending | Broken:
         """Look once; Ok if all groups have settled, Broken if an instance refresh has failed. Raise AWS_ERRORS."""
