@@ -164,9 +164,10 @@ class NextApply:
     """Gets each plan that is to be accepted, that of a second stage too."""
     changes: list[Change] = field(default_factory=list)
     """Those of the plans that were accepted."""
+    state: State = field(init=False)
+    """The state that was planned against."""
     _workspace: Workspace = field(init=False)
     _needs_key_pair: bool = False
-    _state: State = field(init=False)
     _names: dict[str, str] = field(default_factory=dict)
     """The name of each group, by its address in the configuration."""
     _is_staged: bool = False
@@ -189,8 +190,8 @@ class NextApply:
     def first_plan(self, *options: str, in_stages: bool = True) -> dict[str, Any]:
         """Plan the resources that have to be applied first or, if none of them changes, all resources."""
         with step(self.cluster, f"plan {self.folder.name}"), self._runner() as runner:
-            self._state = self._workspace.state(runner)
-            self._names = groups_by_address(self.cluster, self._state)
+            self.state = self._workspace.state(runner)
+            self._names = groups_by_address(self.cluster, self.state)
             if self._may_look_up_other_images:
                 fetch_looked_up_images(self._workspace, runner, self.example, self.context, self.deadline)
             if in_stages and (first := self.context.settings.apply_first):
@@ -201,14 +202,19 @@ class NextApply:
             return self._plan(runner, options=options)
 
     @property
-    def state(self) -> State:
-        """The state that was planned against."""
-        return self._state
-
-    @property
     def servers(self) -> dict[str, dict[str, int]]:
-        """The numbers of servers in that state, by product and resource."""
-        return _servers_by_address(self.cluster, self._state, self._names)
+        """The numbers of running servers in `state`, by product and resource."""
+        sizes = {}
+        for address, name in self._names.items():
+            for group in named(self.state, {address: name}):
+                sizes[address] = _size(self.cluster, group)
+        servers = {}
+        for agent in self.cluster.agents:
+            groups = {host.instance.group for host in servers_of(self.cluster, agent)}
+            servers[agent.title()] = {
+                address: size for address, size in sizes.items() if self._names[address] in groups
+            }
+        return servers
 
     def accept(self, plan: Mapping[str, Any], applied: Sequence[str] = ()) -> None:
         """Report a plan, and raise if a guard refuses it; `applied` are the resources of an earlier stage."""
@@ -216,7 +222,7 @@ class NextApply:
         listed = ", ".join(f"{change.action} {change.address}" for change in changes)
         self.context.progress(f"the plan of {self.folder}: {listed or 'no changes'}")
         if is_real_account(self.context.target):
-            guard_plan(plan, self._workspace, self.example, self.context, self._state, applied=applied)
+            guard_plan(plan, self._workspace, self.example, self.context, self.state, applied=applied)
             inherit_adopted(self._workspace, self.earlier)
         self.on_plan(plan)
         self._guard_quorum(plan, applied)
@@ -231,10 +237,10 @@ class NextApply:
         `then` is called once the new hosts have started their agents, before the cluster has to be healthy.
         """
         context, workspace, names = self.context, self._workspace, self._names
-        _claim(self.example, context, self.deadline, needs_key_pair=self._needs_key_pair)
-        with RolloutWatch(self.cluster, lambda: list(named(self._state, names)), context.progress) as watch:
+        self._claim()
+        with RolloutWatch(self.cluster, lambda: list(named(self.state, names)), context.progress) as watch:
             watch.groups = lambda: list(named(state_so_far(workspace), names))
-            with _taken_over(context.run, watch, workspace, self.earlier, self.example, names):
+            with self._taken_over(watch):
                 with self._runner() as runner:
                     if plan:
                         with step(self.cluster, f"apply {self.folder.name}"), watch.in_background():
@@ -259,6 +265,33 @@ class NextApply:
     def _runner(self) -> AbstractContextManager[Runner]:
         return running_again(self._workspace, self.context.run.run_id, self.context.target, self.context.tags)
 
+    def _claim(self) -> None:
+        """Claim the discovery tags and create the key pair that the earlier applies did not need."""
+        have = {entry.name for entry in self.context.run.journal.left()}
+        new_tags = [tag for tag in terraform_tags(self.example) if claim_name(tag) not in have]
+        claim_tags(new_tags, self.context, self.deadline)
+        if self._needs_key_pair:
+            create_key_pair(self.context, self.deadline)
+
+    @contextmanager
+    def _taken_over(self, watch: RolloutWatch) -> Iterator[None]:
+        """Make the copy the run's workspace; however the block ends, the run's record has the hosts that exist."""
+        cluster, run, workspace = self.cluster, self.context.run, self._workspace
+        with deferred(logger.warning, "recording the apply first"):
+            replace_private(unfinished(run), json.dumps(self._names))
+            workspace.succeed(self.earlier, run.folder)
+            reshape(cluster, other_groups=(*cluster.other_groups, UNGROUPED))
+            run.amend({**cluster.describe(), "example": self.example.describe()})
+        try:
+            yield
+        finally:
+            with deferred(logger.warning, "tagging the new hosts first"), suppress(TestkitError, *AWS_ERRORS):
+                (workspace.folder / PLAN).unlink(missing_ok=True)
+                watch.tag(watch.groups())
+                cluster.refresh()
+                run.amend(cluster.describe())
+                unfinished(run).unlink()
+
     def _plan(self, runner: Runner, targets: Sequence[str] = (), options: Sequence[str] = ()) -> dict[str, Any]:
         try:
             return (
@@ -275,7 +308,7 @@ class NextApply:
         if not self._is_staged:
             return
         if rest := self._plan(runner):
-            self._state = self._workspace.state(runner)
+            self.state = self._workspace.state(runner)
             self.accept(rest, applied=self.context.settings.apply_first)
             self._apply_saved_plan(runner)
 
@@ -342,19 +375,6 @@ def _inherit(copy: Workspace, earlier: Workspace, *, lock: bool) -> None:
     inherit_refused(copy, earlier)
 
 
-def _servers_by_address(cluster: Cluster, state: State, names: Mapping[str, str]) -> dict[str, dict[str, int]]:
-    """For each agent, count the running hosts of the resources that have its servers."""
-    sizes = {}
-    for address, name in names.items():
-        for group in named(state, {address: name}):
-            sizes[address] = _size(cluster, group)
-    servers = {}
-    for agent in cluster.agents:
-        groups = {host.instance.group for host in servers_of(cluster, agent)}
-        servers[agent.title()] = {address: size for address, size in sizes.items() if names[address] in groups}
-    return servers
-
-
 def _size(cluster: Cluster, group: Group) -> int:
     """Count the running hosts of an instance or an auto scaling group."""
     ids = set(group.instance_ids)
@@ -362,39 +382,3 @@ def _size(cluster: Cluster, group: Group) -> int:
         facts = find_scaling_group(as_target(cluster.target).client("autoscaling"), group.asg_name) or {}
         ids = {member["InstanceId"] for member in facts.get("Instances", ())}
     return sum(host.instance_id in ids for host in cluster.hosts)
-
-
-def _claim(example: TerraformExample, context: Context, deadline: Deadline, *, needs_key_pair: bool) -> None:
-    """Claim the discovery tags and create the key pair that the earlier applies did not need."""
-    run = context.run
-    have = {entry.name for entry in run.journal.left()}
-    claim_tags([tag for tag in terraform_tags(example) if claim_name(tag) not in have], context, deadline)
-    if needs_key_pair:
-        create_key_pair(context, deadline)
-
-
-@contextmanager
-def _taken_over(
-    run: Run,
-    watch: RolloutWatch,
-    workspace: Workspace,
-    earlier: Workspace,
-    example: TerraformExample,
-    names: Mapping[str, str],
-) -> Iterator[None]:
-    """Make a workspace the run's; however the block ends, the run's record then has the hosts that exist."""
-    cluster = watch.cluster
-    with deferred(logger.warning, "recording the apply first"):
-        replace_private(unfinished(run), json.dumps(names))
-        workspace.succeed(earlier, run.folder)
-        reshape(cluster, other_groups=(*cluster.other_groups, UNGROUPED))
-        run.amend({**cluster.describe(), "example": example.describe()})
-    try:
-        yield
-    finally:
-        with deferred(logger.warning, "tagging the new hosts first"), suppress(TestkitError, *AWS_ERRORS):
-            (workspace.folder / PLAN).unlink(missing_ok=True)
-            watch.tag(watch.groups())
-            cluster.refresh()
-            run.amend(cluster.describe())
-            unfinished(run).unlink()
