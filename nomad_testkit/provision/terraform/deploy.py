@@ -61,7 +61,7 @@ from nomad_testkit.provision.terraform.stand_in import (
 from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.provision.terraform.state_bucket import delete_state, state_kept
 from nomad_testkit.provision.terraform.stored import Inputs
-from nomad_testkit.provision.terraform.tool import Tool, checked, find_tool
+from nomad_testkit.provision.terraform.tool import LOCK_FILE, Tool, checked, find_tool
 from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.provision.terraform.variables.choices import choices_of
 from nomad_testkit.provision.terraform.variables.values import Values, key_pair_name
@@ -432,7 +432,7 @@ def choose_versions(directory: Path, values: Values) -> None:
         required[name] = {"source": user.provider_source(name), "version": version}
     if required:
         write_override(directory, "versions", {"terraform": {"required_providers": required}})
-        (directory / ".terraform.lock.hcl").unlink(missing_ok=True)  # it would insist on other versions
+        (directory / LOCK_FILE).unlink(missing_ok=True)  # it would insist on other versions
     if stored := Inputs.read(directory):
         pin_versions(directory, stored.versions)
 

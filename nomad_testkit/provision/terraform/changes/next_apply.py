@@ -71,7 +71,7 @@ from nomad_testkit.provision.terraform.stand_in import (
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.state_bucket import state_kept
 from nomad_testkit.provision.terraform.stored import NOTE
-from nomad_testkit.provision.terraform.tool import checked
+from nomad_testkit.provision.terraform.tool import LOCK_FILE, checked
 from nomad_testkit.provision.terraform.variables.choices import next_example, next_settings, with_new_image
 from nomad_testkit.provision.terraform.vendor_lookups import fetch_looked_up_images
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace, apply_plan, saved_plan
@@ -84,8 +84,6 @@ from nomad_testkit.targets.base import as_target, is_real_account
 from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
-
-_LOCK_FILE = ".terraform.lock.hcl"
 
 
 @dataclass(frozen=True)
@@ -367,7 +365,7 @@ def _next_folder(run: Run, cluster: Cluster) -> Iterator[tuple[Workspace, Path]]
 def _inherit(copy: Workspace, earlier: Workspace, *, lock: bool) -> None:
     """Give a copy what a team's checkout has after an apply: the state, the files that it wrote, and the log."""
     for path in {Path(STATE), *earlier.files_written()}:
-        is_inherited = path.name != NOTE and (lock or path.name != _LOCK_FILE)
+        is_inherited = path.name != NOTE and (lock or path.name != LOCK_FILE)
         if is_inherited and not (copy.directory / path).exists():
             (copy.directory / path).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(earlier.directory / path, copy.directory / path)

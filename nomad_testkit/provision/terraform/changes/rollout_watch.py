@@ -21,7 +21,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.provision.terraform.changes.regrouping import tag_at_once
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.targets.aws.capacity import capacity_of
-from nomad_testkit.targets.aws.errors import AWS_ERRORS
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups_named
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Broken, Ok, Pending, repeating
@@ -108,12 +108,10 @@ class RolloutWatch:
 
     def _refresh(self, asg_name: str) -> Mapping[str, Any]:
         """Return the latest instance refresh of a group; empty if it has none, or the apply has just deleted it."""
-        from botocore.exceptions import ClientError
-
         try:
             found = self._scaling.describe_instance_refreshes(AutoScalingGroupName=asg_name)["InstanceRefreshes"]
-        except ClientError as error:
-            if error.response["Error"]["Code"] != "ValidationError":
+        except AWS_ERRORS as error:
+            if code_of(error) != "ValidationError":
                 raise
             return {}
         return dict(found[0]) if found else {}

@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.baseline.host_news import changes_nothing
 from nomad_testkit.errors import Lacking
+from nomad_testkit.provision.terraform.changes.regrouping import run_tags
 from nomad_testkit.provision.terraform.config.providers import aws_providers
 from nomad_testkit.provision.terraform.deploy import running_again
 from nomad_testkit.provision.terraform.guards.tags import OVERRIDE
-from nomad_testkit.provision.terraform.messages import Output
+from nomad_testkit.provision.terraform.planned import has_mark
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.workspace import Workspace, saved_plan
 from nomad_testkit.redaction import HIDDEN, is_secret_name
 from nomad_testkit.results.result import DEFECT, FAILED, Result
 from nomad_testkit.runs.run import Run
-from nomad_testkit.runs.tags import EXPIRES_TAG
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline
 
@@ -73,8 +73,7 @@ def pending_changes(cluster: Cluster, *, within: float = 600) -> list[Change]:
         raise Lacking(f"expected a cluster that Terraform or OpenTofu deployed, found {cluster.run_id}")
     if any(aws_providers(workspace.directory)) and not (workspace.directory / OVERRIDE).exists():
         raise Lacking(f"expected a run of this release, found {cluster.run_id}, whose own tags every plan would remove")
-    tags = {EXPIRES_TAG: cluster.expires} if cluster.expires else {}
-    with running_again(workspace, cluster.run_id, as_target(cluster.target), tags) as runner:
+    with running_again(workspace, cluster.run_id, as_target(cluster.target), run_tags(cluster)) as runner:
         return plan(workspace, runner, Deadline.after(within))
 
 
@@ -85,7 +84,7 @@ def plan(workspace: Workspace, runner: Runner, deadline: Deadline) -> list[Chang
         document = saved_plan(workspace, replace(runner, log=Path(scratch, "log")), Path(scratch, "plan"), deadline)
     if document is None:
         return []
-    changes = changes_in(document, Output(workspace.secrets).hide)
+    changes = changes_in(document, runner.hide)
     return changes if changes or _only_reads(document) else [Change("the state", "update", {})]
 
 
@@ -126,7 +125,7 @@ def _differences(
     path: tuple[str, ...], before: Any, after: Any, unknown: Any, *sensitive: Any, hide: Callable[[str], str]
 ) -> Iterator[tuple[str, str]]:
     """Yield the name of each part that differs, and how; `unknown` and `sensitive` are true for such parts."""
-    if before == after and not _has_mark(unknown):
+    if before == after and not has_mark(unknown):
         return
     name = ".".join(path) or "value"
     if any(marks is True for marks in sensitive):
@@ -137,7 +136,7 @@ def _differences(
             secret = is_secret_name(str(key)) or str(key).startswith("user_data")
             yield from _differences((*path, str(key)), old, new, marks[0], *marks[1:], secret, hide=hide)
     else:
-        old, new = (HIDDEN if any(map(_has_mark, sensitive)) else _shown(one, hide) for one in (before, after))
+        old, new = (HIDDEN if any(map(has_mark, sensitive)) else _shown(one, hide) for one in (before, after))
         yield name, f"{old} -> {_UNKNOWN if unknown is True else new}"
 
 
@@ -151,10 +150,6 @@ def _keys(value: Any) -> list[Any]:
 
 def _item(value: Any, key: Any) -> Any:
     return value[key] if key in _keys(value) else None
-
-
-def _has_mark(marks: Any) -> bool:
-    return marks is True or any(_has_mark(marks[key]) for key in _keys(marks))
 
 
 def _shown(value: Any, hide: Callable[[str], str]) -> str:
