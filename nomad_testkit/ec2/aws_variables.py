@@ -5,6 +5,7 @@ https://docs.aws.amazon.com/sdkref/latest/guide/feature-ss-endpoints.html
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Mapping
 
@@ -23,3 +24,14 @@ def bypassing(names: Iterable[str]) -> list[str]:
     ['AWS_ENDPOINT_URL_EC2', 'TF_AWS_STS_ENDPOINT']
     """
     return sorted(filter(_BYPASSING.fullmatch, names))
+
+
+def with_credentials(environ: Mapping[str, str], credentials: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment in which `credentials` replace all of the user's AWS settings."""
+    kept = {name: value for name, value in environ.items() if not name.startswith("AWS_")}
+    return kept | {
+        **credentials,
+        "AWS_CONFIG_FILE": os.devnull,
+        "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+        "AWS_EC2_METADATA_DISABLED": "true",
+    }

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.amis.packer.failure import provisioner_error
+from nomad_testkit.ec2.aws_variables import with_credentials
 from nomad_testkit.errors import PackerError
 from nomad_testkit.events import Progress
 from nomad_testkit.files.orphans import terminated_if_orphaned
@@ -290,13 +291,8 @@ def environment(*, endpoint_url: str | None, region: str, credentials: Mapping[s
     given = dict(os.environ, **_QUIET)
     if credentials is None:
         return given | ({"AWS_ENDPOINT_URL": endpoint_url} if endpoint_url else {})
-    kept = {name: value for name, value in given.items() if not name.startswith("AWS_")}
-    return kept | {
-        **credentials,
+    return with_credentials(given, credentials) | {
         "AWS_REGION": region,
-        "AWS_CONFIG_FILE": os.devnull,
-        "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
-        "AWS_EC2_METADATA_DISABLED": "true",
         **({"AWS_ENDPOINT_URL": endpoint_url, "AWS_POLL_DELAY_SECONDS": "1"} if endpoint_url else {}),
     }
 

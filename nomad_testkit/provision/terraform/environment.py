@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.ec2.aws_variables import bypassing
+from nomad_testkit.ec2.aws_variables import bypassing, with_credentials
 from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, selected_workspace
 from nomad_testkit.provision.terraform.variables.tfvars import VARIABLE
 
@@ -37,13 +36,7 @@ def environment(
     """
     kept = {name: value for name, value in environ.items() if not name.startswith(_DROPPED)}
     if credentials is not None:
-        kept = {name: value for name, value in kept.items() if not name.startswith("AWS_")}
-        kept |= {
-            **credentials,
-            "AWS_CONFIG_FILE": os.devnull,
-            "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
-            "AWS_EC2_METADATA_DISABLED": "true",
-        }
+        kept = with_credentials(kept, credentials)
     if endpoint_url is not None:
         if credentials is not None:
             kept = {name: value for name, value in kept.items() if not bypassing([name])}
