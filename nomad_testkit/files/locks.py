@@ -69,6 +69,15 @@ class FileLock:
 
         wait_until(what, probe, deadline=deadline or Deadline.after(PATIENCE), interval=0.05)
 
+    @contextmanager
+    def holding(self, what: str, *, deadline: Deadline | None = None) -> Iterator[None]:
+        """Acquire the lock for a block; `what` says what a wait for it is for."""
+        self.acquire(what, deadline=deadline)
+        try:
+            yield
+        finally:
+            self.release()
+
     def drop(self) -> None:
         """Leave the lock to the parent process: closing it in a forked child does not release it."""
         self.release()
@@ -78,14 +87,3 @@ class FileLock:
         if self._descriptor is not None:
             os.close(self._descriptor)
             self._descriptor = None
-
-
-@contextmanager
-def locked_folder(folder: Path, what: str) -> Iterator[None]:
-    """Hold the lock of an existing folder for a block; `what` says what a wait for it is for."""
-    lock = FileLock(folder, create=False)
-    lock.acquire(what)
-    try:
-        yield
-    finally:
-        lock.release()

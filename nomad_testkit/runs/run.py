@@ -15,7 +15,7 @@ from typing import Any
 
 from nomad_testkit.errors import TestkitError, UsageError, WaitTimeout, near_miss
 from nomad_testkit.extensions import SECRETS, load
-from nomad_testkit.files.locks import FileLock, locked_folder
+from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import create_private, private_folder
 from nomad_testkit.files.state import ENVIRONMENT_VARIABLE as ENVIRONMENT_VARIABLE
 from nomad_testkit.files.state import state_path as state_path
@@ -52,7 +52,8 @@ class Run:
         run = cls(run_id, run_folder(run_id))
         try:
             run.folder.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            with locked_folder(run.folder.parent, "another process to name its run") if name else nullcontext():
+            names = FileLock(run.folder.parent, create=False)
+            with names.holding("another process to name its run") if name else nullcontext():
                 cls.require_free(name)
                 run.folder.mkdir(mode=0o700)
                 create_private(run.folder / _LOCK, "")

@@ -246,17 +246,14 @@ class Workspace:
         plugins = Path(runner.environment["TF_PLUGIN_CACHE_DIR"])
         plugins.mkdir(parents=True, exist_ok=True)
         lock = FileLock(plugins / ".nomad-testkit.lock")
-        # Concurrent downloads corrupt the provider cache.
-        lock.acquire("another run to download its providers")
         # OpenTofu allows variables in the sources of modules.
         variables = self.var_files() if runner.tool.product == "OpenTofu" else []
         arguments = ["init", "-input=false", "-no-color", *options, *variables]
-        try:
+        # Concurrent downloads corrupt the provider cache.
+        with lock.holding("another run to download its providers"):
             status, said = runner.work(arguments, deadline=deadline, progress=progress)
             prune_providers(plugins, self.directory, progress)
             return status, said
-        finally:
-            lock.release()
 
     def get_modules(self, runner: Runner, deadline: Deadline) -> bool:
         """Download the modules, and no provider; return whether that has worked. Raise TerraformError."""

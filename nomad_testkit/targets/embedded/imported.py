@@ -23,7 +23,7 @@ from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
 from nomad_testkit.errors import ImageError, TestkitError, UsageError
 from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
-from nomad_testkit.files.locks import FileLock, locked_folder
+from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.runs.run import Run, state_path
@@ -174,7 +174,7 @@ def store(image: ImportedImage, folder: Path, progress: Progress) -> None:
     """
     share_files(folder / ROOT, sorted(images_path().glob(f"ami-*/{ROOT}")))
     (folder / _FACTS).write_text(json.dumps(numbered(asdict(image))))
-    with locked_folder(images_path(), "another process to name its image"):
+    with FileLock(images_path(), create=False).holding("another process to name its image"):
         if not (image.run_id or image.build):  # another process may have taken the name meanwhile
             require_free(image.name, image.owner_id)
         folder.rename(image.folder)

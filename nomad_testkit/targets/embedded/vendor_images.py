@@ -150,8 +150,5 @@ def _download_folder(name: str, title: str, progress: Progress) -> Iterator[Path
     lock = FileLock(folder, create=False)
     if not lock.try_acquire():
         progress(f"waiting for another process to download {title}")
-        lock.acquire(f"another process to download {title}")
-    try:
+    with lock.holding(f"another process to download {title}"):
         yield folder
-    finally:
-        lock.release()

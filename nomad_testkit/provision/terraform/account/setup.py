@@ -11,7 +11,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -248,12 +248,7 @@ def _sharing(run: Run) -> list[Run]:
     return found
 
 
-@contextmanager
-def _locked(target: Target, deadline: Deadline | None = None) -> Iterator[None]:
+def _locked(target: Target, deadline: Deadline | None = None) -> AbstractContextManager[None]:
     """Keep the other runs of a cloud away from its set-ups. Clouds take turns with their directories, and the locks."""
     lock = FileLock(private_folder(state_path() / "setups") / f"{Path(target.describe()['state_dir']).name}.lock")
-    lock.acquire("another run to apply or destroy its set-up configuration", deadline=deadline)
-    try:
-        yield
-    finally:
-        lock.release()
+    return lock.holding("another run to apply or destroy its set-up configuration", deadline=deadline)
