@@ -27,7 +27,7 @@ def show(with_defaults: bool, as_json: bool) -> None:
     from nomad_testkit.plugin.session import ini_files_of
 
     ini = ini_files_of(session := configuration())
-    _, settings, ignored = ask_pytest(session)
+    settings, ignored = ask_pytest(session)
     for line in ignored:
         say(line)
     rows = [row for row in settings.described() if with_defaults or row["source"] != "default"]

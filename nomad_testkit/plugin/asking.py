@@ -36,16 +36,12 @@ class _Asked:
         return 0
 
 
-def ask_pytest(config: pytest.Config | None = None) -> tuple[Path | None, Settings, list[str]]:
-    """Return the file that pytest reads its ini values from, the settings in force, and those that it ignores.
-
-    Raises SettingsError, also if pytest refuses its configuration; it has then said why.
-    """
-    config = config or configuration()
+def ask_pytest(config: pytest.Config) -> tuple[Settings, list[str]]:
+    """Return the settings in force, and those that pytest ignores. Raises SettingsError."""
     file = config.inipath.name if config.inipath else "the ini values"
     ignored = [*mistyped_keys(config._get_unknown_ini_keys(), file), *mistyped_variables(os.environ)]
     ignored += [*empty_variables(os.environ), *ini_mistakes(config)]
-    return config.inipath, load_settings(config), list(dict.fromkeys(ignored))
+    return load_settings(config), list(dict.fromkeys(ignored))
 
 
 def configuration(*arguments: str) -> pytest.Config:

@@ -246,14 +246,11 @@ class WorkerGroup:
         attach: Callable[[Mapping[str, Any]], AbstractContextManager[T]],
         description: Mapping[str, Any],
     ) -> Iterator[T]:
-        used = False
         try:
             with attach(description) as value:
-                used = True
                 yield value
         finally:
-            if not used:
-                resource.users.release()  # or its creator would wait for this worker
+            resource.users.release()  # also if `attach` fails, or its creator would wait for this worker
 
     def _await_the_last(self, resource: _Resource) -> None:
         assert self._run is not None
