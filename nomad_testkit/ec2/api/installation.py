@@ -12,6 +12,7 @@ import importlib
 import pkgutil
 import threading
 from collections.abc import Iterator
+from unittest.mock import patch
 
 import moto.autoscaling.models as autoscaling_models
 import moto.core.errors as core_errors
@@ -106,14 +107,10 @@ def install(hardware: Hardware) -> Iterator[None]:
         (iam_models, "User", CloudUser),
         (autoscaling_models.autoscaling_backends, "backend", CloudAutoScalingBackend),
     ]
-    before = [(place, name, getattr(place, name)) for place, name, _ in places]
-    try:
+    with contextlib.ExitStack() as undo:
+        undo.callback(_installed.release)
+        undo.callback(_forget_backends)
         _forget_backends()
         for place, name, ours in places:
-            setattr(place, name, ours)
+            undo.enter_context(patch.object(place, name, ours))
         yield
-    finally:
-        for place, name, original in before:
-            setattr(place, name, original)
-        _forget_backends()
-        _installed.release()

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import ipaddress
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from functools import cache
 from typing import Any
+from unittest.mock import patch
 
 import moto.ec2.models.subnets as subnet_models
 import moto.ec2.models.vpcs as vpc_models
@@ -42,7 +42,7 @@ class Vpcs(Ec2Part):
     """Creates networks whose hosts this cloud can connect, and refuses what AWS refuses."""
 
     def create_default_vpc(self) -> Any:
-        with _next_id(vpc_models, "random_vpc_id", DEFAULT_VPC):
+        with patch.object(vpc_models, "random_vpc_id", lambda: DEFAULT_VPC):  # moto has no argument for the id
             vpc = super().create_default_vpc()
         gateway = self.create_internet_gateway()
         self.attach_internet_gateway(gateway.id, vpc.id)
@@ -51,7 +51,8 @@ class Vpcs(Ec2Part):
         return vpc
 
     def create_default_subnet(self, availability_zone: str) -> Any:
-        with _next_id(subnet_models, "random_subnet_id", f"subnet-{ord(availability_zone[-1]) - ord('a') + 10:017x}"):
+        subnet_id = f"subnet-{ord(availability_zone[-1]) - ord('a') + 10:017x}"
+        with patch.object(subnet_models, "random_subnet_id", lambda: subnet_id):
             return super().create_default_subnet(availability_zone)
 
     def create_vpc(self, cidr_block: str, *args: Any, **kwargs: Any) -> Any:
@@ -198,17 +199,6 @@ class SubnetResponses(Ec2Requests):
         }
         subnet.private_dns_name_options_on_launch |= {key: value for key, value in names.items() if value is not None}
         return super().modify_subnet_attribute()
-
-
-@contextmanager
-def _next_id(module: Any, generator: str, resource_id: str) -> Iterator[None]:
-    """Let one of moto's generators of ids return this one, which moto has no argument for."""
-    random = getattr(module, generator)
-    setattr(module, generator, lambda: resource_id)
-    try:
-        yield
-    finally:
-        setattr(module, generator, random)
 
 
 @cache  # because every change asks for the same ones
