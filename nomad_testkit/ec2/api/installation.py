@@ -23,6 +23,7 @@ import moto.ec2.models.elastic_network_interfaces as interface_models
 import moto.ec2.models.fleets as fleet_models
 import moto.ec2.models.instances as instance_models
 import moto.ec2.models.nat_gateways as nat_models
+import moto.ec2.models.security_groups as group_models
 import moto.ec2.models.spot_requests as spot_models
 import moto.iam.models as iam_models
 from moto import settings
@@ -46,6 +47,7 @@ from nomad_testkit.ec2.api.later_services import call_action
 from nomad_testkit.ec2.api.parts import ec2_backend
 from nomad_testkit.ec2.api.resources import CloudAmi, CloudInstance, CloudInterface
 from nomad_testkit.ec2.api.s3 import put_bucket_with_tags
+from nomad_testkit.ec2.api.security_group_rules import DescribedGroup, DescribedRule
 from nomad_testkit.ec2.api.serialization import CachedAttributePicker, ec2_xml
 from nomad_testkit.ec2.api.tagging import matching_resources
 from nomad_testkit.ec2.aws_services import SERVICES
@@ -83,6 +85,8 @@ def install(hardware: Hardware) -> Iterator[None]:
         (instance_models, "Instance", CloudInstance),
         (interface_models, "NetworkInterface", CloudInterface),
         (ami_models, "Ami", CloudAmi),
+        (group_models, "SecurityGroup", DescribedGroup),
+        (group_models, "SecurityGroupRule", DescribedRule),
         (fleet_models, "Fleet", CloudFleet),
         (spot_models, "SpotInstanceRequest", CloudSpotRequest),
         (nat_models, "random_private_ip", lambda: None),  # so that the subnet's addresses are used

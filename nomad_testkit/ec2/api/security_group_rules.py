@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
 import moto.ec2.models.security_groups as models
@@ -13,7 +12,10 @@ from nomad_testkit.ec2.api.parts import Ec2Part
 class DescribedRule(models.SecurityGroupRule):
     """A rule whose description is no part of its identity."""
 
-    prefix_list: dict[str, str]
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        # It is the last positional argument, of which moto keeps only the id.
+        self.prefix_list: dict[str, str] = args[-1] if self.prefix_list_id else {}
 
     @property
     def peer(self) -> dict[str, str]:
@@ -48,33 +50,9 @@ class DescribedGroup(models.SecurityGroup):
 
 
 class DescribedRules(Ec2Part):
-    """Creates groups and rules of these classes."""
-
-    def create_security_group(self, *args: Any, **kwargs: Any) -> Any:
-        group = super().create_security_group(*args, **kwargs)
-        group.__class__ = DescribedGroup
-        return group
-
-    def _iterate_security_rules(
-        self,
-        ip_protocol: str,
-        group_id: str,
-        from_port: str,
-        to_port: str,
-        ip_ranges: list[Any],
-        source_groups: list[dict[str, Any]],
-        prefix_list_ids: list[dict[str, str]],
-        is_egress: bool = False,
-        tags: dict[str, str] | None = None,
-    ) -> Iterator[DescribedRule]:
-        peers: list[tuple[Any, Any, Any]] = [(one, None, None) for one in ip_ranges]
-        peers += [(None, one, None) for one in source_groups] + [(None, None, one) for one in prefix_list_ids]
-        for peer in peers:
-            rule = DescribedRule(self, ip_protocol, group_id, from_port, to_port, *peer, is_egress=is_egress, tags=tags)
-            rule.prefix_list = peer[-1] or {}
-            yield rule
+    """Updates the description of any kind of rule."""
 
     def _sg_update_description(self, security_rule: Any, rule: Any) -> None:
-        peer = getattr(rule, "peer", rule.ip_range)  # a new group's own rules are moto's
+        peer = rule.peer
         peer.pop("Description", None)
         peer |= {"Description": security_rule.description} if security_rule.description else {}
