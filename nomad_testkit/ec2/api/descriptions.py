@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from botocore import xform_name
 from moto.core.responses import ActionResult
 from moto.ec2.exceptions import EC2ClientError
 
@@ -29,30 +30,16 @@ def _descriptions(parameters: Any) -> Iterator[str]:
 class CheckedDescriptions(Ec2Requests):
     """The requests that set such a description."""
 
-    def _check_descriptions(self, refusal: Refusal = Refusal.RULE_DESCRIPTION) -> None:
+    def _call_with_valid_descriptions(self) -> ActionResult:
+        action = self._get_action()
         if not all(map(_VALID.fullmatch, _descriptions(self.params))):
+            refusal = Refusal.GROUP_DESCRIPTION if action == "CreateSecurityGroup" else Refusal.RULE_DESCRIPTION
             raise EC2ClientError(*refusal.error())
+        return getattr(super(), xform_name(action))()
 
-    def create_security_group(self) -> ActionResult:
-        self._check_descriptions(Refusal.GROUP_DESCRIPTION)
-        return super().create_security_group()
-
-    def authorize_security_group_ingress(self) -> ActionResult:
-        self._check_descriptions()
-        return super().authorize_security_group_ingress()
-
-    def authorize_security_group_egress(self) -> ActionResult:
-        self._check_descriptions()
-        return super().authorize_security_group_egress()
-
-    def modify_security_group_rules(self) -> ActionResult:
-        self._check_descriptions()
-        return super().modify_security_group_rules()
-
-    def update_security_group_rule_descriptions_ingress(self) -> ActionResult:
-        self._check_descriptions()
-        return super().update_security_group_rule_descriptions_ingress()
-
-    def update_security_group_rule_descriptions_egress(self) -> ActionResult:
-        self._check_descriptions()
-        return super().update_security_group_rule_descriptions_egress()
+    create_security_group = _call_with_valid_descriptions
+    authorize_security_group_ingress = _call_with_valid_descriptions
+    authorize_security_group_egress = _call_with_valid_descriptions
+    modify_security_group_rules = _call_with_valid_descriptions
+    update_security_group_rule_descriptions_ingress = _call_with_valid_descriptions
+    update_security_group_rule_descriptions_egress = _call_with_valid_descriptions
