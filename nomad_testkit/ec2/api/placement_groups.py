@@ -13,7 +13,6 @@ from moto.ec2.utils import EC2_PREFIX_TO_RESOURCE, EC2_RESOURCE_TO_PREFIX, gener
 from nomad_testkit.ec2.api.parts import Ec2Part, Ec2Requests
 
 _STRATEGIES = ("cluster", "spread", "partition")
-_FILTERS = ("group-name", "group-arn", "spread-level", "state", "strategy")
 
 # moto tags only resources whose kind it knows.
 EC2_RESOURCE_TO_PREFIX["placement-group"], EC2_PREFIX_TO_RESOURCE["pg"] = "pg", "placement-group"
@@ -32,11 +31,6 @@ class PlacementGroup(TaggedEC2Resource):
         self.spread_level = (level or "rack") if strategy == "spread" else None
         where = f"{ec2_backend.partition}:ec2:{ec2_backend.region_name}:{ec2_backend.account_id}"
         self.group_arn = f"arn:{where}:placement-group/{name}"
-
-    def get_filter_value(self, filter_name: str, method_name: str | None = None) -> Any:
-        if filter_name in _FILTERS:
-            return getattr(self, filter_name.replace("-", "_"))
-        return super().get_filter_value(filter_name, "DescribePlacementGroups")
 
 
 class PlacementGroups(Ec2Part):

@@ -6,6 +6,7 @@ import base64
 import copy
 import logging
 from collections.abc import Callable
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
@@ -67,22 +68,14 @@ class CorrectedResponses(Ec2Requests):
         try:
             return super().call_action()
         except FilterNotImplementedError:
-            setattr(self, camelcase_to_underscores(action), self._filtered_by_description)
+            method = camelcase_to_underscores(action)
+            setattr(self, method, partial(self._described, getattr(self, method)))
             return super().call_action()
         except NotImplementedError:
             if not action.startswith("Describe") or hasattr(self, camelcase_to_underscores(action)):
                 raise
         members = get_service_model("ec2").operation_model(action).output_shape.members
         return self.serialized(ActionResult({name: [] for name, shape in members.items() if shape.type_name == "list"}))
-
-    def _filtered_by_description(self) -> ActionResult:
-        """Answer a request with a filter that moto lacks."""
-        filters, action = self._take_filters(lambda *_: True), self._get_action()
-        answer = getattr(type(self), camelcase_to_underscores(action))(self)
-        members = get_service_model("ec2").operation_model(action).output_shape.members
-        name = next(name for name, shape in members.items() if shape.type_name == "list")
-        found = [one for one in answer.result[name] if self._matching(ActionResult({name: [one]}), filters, name)]
-        return ActionResult({name: found})
 
     def describe_instances(self) -> ActionResult:
         # moto knows few filters, but is quick: agents look for each other by tags all the time.
@@ -98,19 +91,21 @@ class CorrectedResponses(Ec2Requests):
         return ActionResult({**answer.result, "Reservations": reservations})
 
     def describe_instance_status(self) -> ActionResult:
-        return self._described(super().describe_instance_status, "InstanceStatuses", "InstanceId")
+        return self._described(super().describe_instance_status)
 
     def describe_images(self) -> ActionResult:
-        return self._described(super().describe_images, "Images", "ImageId")
+        return self._described(super().describe_images)
 
-    def _described(self, describe: Callable[[], ActionResult], name: str, id_name: str) -> ActionResult:
-        """Describe resources that match the request's filters."""
+    def _described(self, describe: Callable[[], ActionResult]) -> ActionResult:
+        """Describe resources that match the request's filters, also those that moto lacks."""
         filters = self._take_filters(lambda *_: True)
         answer = describe()
         if not filters:
             return answer
-        ids = {each[id_name] for each in self._matching(answer, filters, name)}
-        return ActionResult({name: [each for each in answer.result[name] if each.id in ids]})
+        members = get_service_model("ec2").operation_model(self._get_action()).output_shape.members
+        name = next(name for name, shape in members.items() if shape.type_name == "list")
+        found = [one for one in answer.result[name] if self._matching(ActionResult({name: [one]}), filters, name)]
+        return ActionResult({name: found})
 
     def _take_filters(self, ours: Callable[[str, list[str]], bool]) -> dict[str, list[str]]:
         """Remove and return the filters that moto does not get to see."""
