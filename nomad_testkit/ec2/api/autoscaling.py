@@ -315,8 +315,11 @@ class CloudAutoScalingResponse(AttachmentRequests, PolicyRequests):
     def set_instance_health(self) -> ActionResult:
         if (status := self._get_param("HealthStatus")) not in ("Healthy", "Unhealthy"):
             raise ValidationError(f"Valid instance health states are: [Healthy, Unhealthy]; found {status!r}")
-        backend, instance_id = self.autoscaling_backend, self._get_param("InstanceId")
-        backend.set_instance_health(instance_id, status, self._get_bool_param("ShouldRespectGracePeriod", True))
+        group, state = self.autoscaling_backend._member(self._get_param("InstanceId"))
+        if status == "Unhealthy" and self._get_bool_param("ShouldRespectGracePeriod", True) and state.in_grace_period:
+            return EmptyResult()
+        state.health_status = status
+        group.check_health(USER_CHECK)
         return EmptyResult()
 
     def put_lifecycle_hook(self) -> ActionResult:
@@ -435,13 +438,6 @@ class CloudAutoScalingBackend(ScheduledActions):
         group.check_health()
         group.balance()
         group.advance_refresh()
-
-    def set_instance_health(self, instance_id: str, health_status: str, respect_grace_period: bool = True) -> None:
-        group, state = self._member(instance_id)
-        if health_status == "Unhealthy" and respect_grace_period and state.in_grace_period:
-            return
-        state.health_status = health_status
-        group.check_health(USER_CHECK)
 
     def notify_terminate_instances(self, instance_ids: Iterable[str]) -> None:
         for group in self.autoscaling_groups.values():

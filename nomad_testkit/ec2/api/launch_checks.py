@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from botocore import xform_name
 from moto.core.responses import ActionResult
 from moto.ec2.exceptions import EC2ClientError, InvalidParameterValue
 from moto.ec2.models.instance_types import INSTANCE_TYPES
@@ -16,6 +17,7 @@ from nomad_testkit.ec2.api.refusals import Refusal
 
 _METADATA_KEY = re.compile(r"[0-9a-zA-Z_+=,.@:-]{1,255}")
 _RESERVED_KEYS = (".", "..", "_index")
+_OPTIONS = ("HttpTokens", "HttpPutResponseHopLimit", "HttpEndpoint", "HttpProtocolIpv6", "InstanceMetadataTags")
 
 
 class LaunchRefused(EC2ClientError):
@@ -76,4 +78,7 @@ class CheckedInstanceRequests(Ec2Requests):
     def modify_instance_metadata_options(self) -> ActionResult:
         instance = self.ec2_backend.get_instance(self._get_param("InstanceId"))
         check_metadata_tags(self._get_param("InstanceMetadataTags"), [tag["key"] for tag in instance.get_tags()])
+        # On AWS options that the request omits stay unchanged; moto resets them.
+        for name in _OPTIONS:
+            self.params.setdefault(name, getattr(instance.metadata_options, xform_name(name)))
         return super().modify_instance_metadata_options()
