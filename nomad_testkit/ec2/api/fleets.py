@@ -10,7 +10,7 @@ from moto.ec2.models.fleets import Fleet
 from moto.ec2.models.spot_requests import SpotInstanceRequest
 from moto.ec2.utils import random_spot_request_id
 
-_IGNORED = ("BlockDeviceMappings", "EbsOptimized", "Monitoring", "NetworkInterfaces", "Placement")
+_IGNORED = ("BlockDeviceMappings", "EbsOptimized", "IamInstanceProfile", "Monitoring", "NetworkInterfaces", "Placement")
 
 
 class CloudFleet(Fleet):

@@ -144,17 +144,14 @@ class CorrectedResponses(Ec2Requests):
     def request_spot_instances(self) -> ActionResult:
         # moto ignores the profile, and looks for the ids of security groups among their names.
         launch = self._get_param("LaunchSpecification", {})
-        profile = self.ec2_backend.profile_of(launch.get("IamInstanceProfile", {}))
+        self.ec2_backend.profile_of(launch.get("IamInstanceProfile", {}))  # which must exist
         check_interfaces(launch)
         launch["SecurityGroups"] = [*launch.get("SecurityGroups", []), *launch.get("SecurityGroupIds", [])]
         self.ec2_backend.spot_launch = launch
         try:
-            answer = super().request_spot_instances()
+            return super().request_spot_instances()
         finally:
             self.ec2_backend.spot_launch = {}
-        for request in answer.result["SpotInstanceRequests"] if profile else ():
-            self.ec2_backend.associate_iam_instance_profile(request.instance.id, iam_instance_profile_arn=profile.arn)
-        return answer
 
     def stop_instances(self) -> ActionResult:
         self.ec2_backend.cut_power = self._without_os_shutdown()
