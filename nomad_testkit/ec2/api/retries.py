@@ -9,10 +9,8 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Callable
-from dataclasses import dataclass
 from http import HTTPStatus
-from wsgiref.types import WSGIEnvironment
+from wsgiref.types import WSGIApplication, WSGIEnvironment
 
 from werkzeug.wrappers import Response
 
@@ -36,23 +34,16 @@ def action_of(service: str, environ: WSGIEnvironment, body: bytes) -> str:
     return str(environ["REQUEST_METHOD"])
 
 
-@dataclass(frozen=True, slots=True)
-class Call:
-    """A request whose signature is verified."""
+def call_identity(access_key_id: str, called: str, environ: WSGIEnvironment, body: bytes) -> tuple[str, ...] | None:
+    """Return what all attempts of a change have in common; None for a read, or without an invocation id.
 
-    service: str
-    access_key_id: str
-    environ: WSGIEnvironment
-    body: bytes
-
-    def identity(self) -> tuple[str, ...] | None:
-        """Return what all attempts of a change have in common; None for a read, or without an invocation id."""
-        invocation = self.environ.get("HTTP_AMZ_SDK_INVOCATION_ID")
-        action = action_of(self.service, self.environ, self.body)
-        if not invocation or action.startswith(_READS):
-            return None
-        place = (self.environ.get(name, "") for name in ("HTTP_HOST", "PATH_INFO", "QUERY_STRING"))
-        return self.access_key_id, invocation, self.service, action, *place, hashlib.sha256(self.body).hexdigest()
+    `called` is the service and action of a verified request, such as ``ec2:RunInstances``.
+    """
+    invocation = environ.get("HTTP_AMZ_SDK_INVOCATION_ID")
+    if not invocation or called.rpartition(":")[2].startswith(_READS):
+        return None
+    place = (environ.get(name, "") for name in ("HTTP_HOST", "PATH_INFO", "QUERY_STRING"))
+    return access_key_id, invocation, called, *place, hashlib.sha256(body).hexdigest()
 
 
 class Retries:
@@ -61,16 +52,17 @@ class Retries:
     def __init__(self) -> None:
         self._responses: dict[tuple[str, ...], Response] = {}
 
-    def once(self, call: Call, name: str, carry_out: Callable[[], Response]) -> Response:
-        """Return the response to an earlier attempt that succeeded, else that of `carry_out`; log each retry."""
-        identity = call.identity()
-        attempt = _ATTEMPT.search(call.environ.get("HTTP_AMZ_SDK_REQUEST", ""))
+    def once(
+        self, identity: tuple[str, ...] | None, name: str, application: WSGIApplication, environ: WSGIEnvironment
+    ) -> Response:
+        """Return the response to an earlier attempt that succeeded, else that of `application`; log each retry."""
+        attempt = _ATTEMPT.search(environ.get("HTTP_AMZ_SDK_REQUEST", ""))
         if identity in self._responses:
             log_failure(f"{name} was retried after it had succeeded; it gets the first response again")
             return self._responses[identity]
         if attempt and int(attempt[1]) > 1:
             log_failure(f"{name} was retried, attempt {attempt[1]}")
-        response = carry_out()
+        response = Response.from_app(application, environ, buffered=True)
         if identity is not None and response.status_code < HTTPStatus.MULTIPLE_CHOICES:
             self._responses[identity] = response
             if len(self._responses) > _KEPT:

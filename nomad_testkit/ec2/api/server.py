@@ -26,7 +26,7 @@ from nomad_testkit.ec2.api import cbor, later_services
 from nomad_testkit.ec2.api.authorization import AUTHORIZE, SERVICE
 from nomad_testkit.ec2.api.errors import ApiError, SignatureFault, not_subscribed, signature_error
 from nomad_testkit.ec2.api.principals import Principals
-from nomad_testkit.ec2.api.retries import Call, Retries, action_of
+from nomad_testkit.ec2.api.retries import Retries, action_of, call_identity
 from nomad_testkit.ec2.api.signatures import RequestSignature
 from nomad_testkit.ec2.api_failures import log_failure
 from nomad_testkit.ec2.stand_in import USER_AGENT
@@ -117,9 +117,8 @@ class ApiApplication:
             environ["HTTP_AUTHORIZATION"] = signature.authorization
             if operation := cbor.cbor_operation(environ):
                 cbor.to_query(operation, environ, body)
-            carry_out = partial(Response.from_app, self._applications[name], environ, buffered=True)
-            call = Call(service, signature.access_key_id, environ, body)
-            answer = self._retries.once(call, _name(environ), carry_out)
+            identity = call_identity(signature.access_key_id, environ[_CALLED], environ, body)
+            answer = self._retries.once(identity, _name(environ), self._applications[name], environ)
         if answer.status_code in _NO_ROUTE and name not in API_SERVICES and answer.data.startswith(b"<!doctype html>"):
             # Terraform would take a 404 for a resource that is gone.
             raise NotImplementedError(f"{environ['REQUEST_METHOD']} {environ['PATH_INFO']} has not been implemented")
