@@ -48,23 +48,18 @@ class RequestSignature:
     @classmethod
     def parse(cls, environ: WSGIEnvironment) -> RequestSignature | None:
         """Parse the Authorization header or a presigned URL; None if the signature is missing or incomplete."""
-        query = {unquote(name): unquote(value) for name, value in _encoded_query(environ)}
-        if "X-Amz-Signature" in query:
-            given, presigned = query, True
-            scope = query.get("X-Amz-Credential", "")
-            signed, signature = query.get("X-Amz-SignedHeaders", ""), query["X-Amz-Signature"]
-            algorithm = query.get("X-Amz-Algorithm", "")
-        else:
-            presigned = False
+        given = {unquote(name): unquote(value) for name, value in _encoded_query(environ)}
+        presigned = "X-Amz-Signature" in given
+        if not presigned:  # the headers have the same fields
             algorithm, _, rest = str(environ.get("HTTP_AUTHORIZATION", "")).partition(" ")
             parts = dict(part.strip().partition("=")[::2] for part in rest.split(","))
-            scope, signed, signature = (parts.get(name, "") for name in ("Credential", "SignedHeaders", "Signature"))
-            given = {
-                "X-Amz-Date": str(environ.get("HTTP_X_AMZ_DATE", "")),
-                **({"X-Amz-Security-Token": token} if (token := environ.get("HTTP_X_AMZ_SECURITY_TOKEN")) else {}),
-            }
-        key_id, *rest_of_scope = scope.rsplit("/", 4)
-        if algorithm != _ALGORITHM or len(rest_of_scope) != 4 or not signed or not signature:
+            given = {f"X-Amz-{name}": parts.get(name, "") for name in ("Credential", "SignedHeaders", "Signature")}
+            given |= {"X-Amz-Algorithm": algorithm, "X-Amz-Date": environ.get("HTTP_X_AMZ_DATE", "")}
+            if token := environ.get("HTTP_X_AMZ_SECURITY_TOKEN"):
+                given["X-Amz-Security-Token"] = token
+        signed, signature = given.get("X-Amz-SignedHeaders"), given["X-Amz-Signature"]
+        key_id, *rest_of_scope = given.get("X-Amz-Credential", "").rsplit("/", 4)
+        if given.get("X-Amz-Algorithm") != _ALGORITHM or len(rest_of_scope) != 4 or not signed or not signature:
             return None
         day, region, service, _ = rest_of_scope
         expires = given.get("X-Amz-Expires", "") if presigned else None
