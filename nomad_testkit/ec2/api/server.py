@@ -246,8 +246,6 @@ class _RequestHandler(MotoRequestHandler):
 class ApiServer(ThreadedWSGIServer):
     """An HTTP or HTTPS server with a thread for each connection."""
 
-    daemon_threads = True
-
     def __init__(
         self, address: str, port: int, application: WSGIApplication, context: ssl.SSLContext | None = None
     ) -> None:

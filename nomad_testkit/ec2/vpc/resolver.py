@@ -6,7 +6,6 @@ the boot short.
 
 from __future__ import annotations
 
-import ipaddress
 import logging
 import re
 import threading
@@ -151,30 +150,22 @@ class Resolver:
         label, _, domain = name.partition(".")
         if domain == self._private and label.startswith("ip-"):
             address = label.removeprefix("ip-").replace("-", ".")
-            view = self._live(address)
+            view = self._lookup(address)
             return address if view and view.private_ip == address else None
         if domain == self._public and label.startswith("ec2-"):
             # Within a VPC, the public name of an instance resolves to its private address.
-            view = self._live(label.removeprefix("ec2-").replace("-", "."))
+            view = self._lookup(label.removeprefix("ec2-").replace("-", "."))
             return view.private_ip if view and view.public_hostname == name else None
         return None
 
     def _name_of(self, name: str) -> str | None:
-        view = self._live(".".join(reversed(name.removesuffix(_REVERSE).split("."))))
+        view = self._lookup(".".join(reversed(name.removesuffix(_REVERSE).split("."))))
         return view.hostname if view else None
-
-    def _live(self, address: str) -> InstanceView | None:
-        try:
-            ipaddress.IPv4Address(address)
-        except ValueError:
-            return None
-        return self._lookup(address)
 
     def _start(self, address: str, port: int, *, tcp: bool) -> int:
         silent = DNSLogger(logf=lambda _: None)
         server = DNSServer(self, address=address, port=port, tcp=tcp, handler=_Handler, logger=silent)
         server.server.handle_error = _note_error
-        server.server.daemon_threads = True
         self._servers.append(server)
         threading.Thread(
             target=server.server.serve_forever, name=f"resolver {address} {'tcp' if tcp else 'udp'}", daemon=True
