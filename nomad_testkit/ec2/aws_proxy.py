@@ -13,7 +13,6 @@ import logging
 import os
 import re
 import secrets
-import selectors
 import socket
 import socketserver
 import ssl
@@ -30,6 +29,7 @@ from nomad_testkit.ec2.upstream_proxy import TIMEOUT, UpstreamProxy, basic, head
 from nomad_testkit.ec2.vpc.names import is_api_name
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.redaction import remember
+from nomad_testkit.ssh.forwarding import relay
 
 log = logging.getLogger(__name__)
 
@@ -146,7 +146,7 @@ class _Proxy(BaseHTTPRequestHandler):
         with other:
             other.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             other.settimeout(None)
-            _relay(self.connection, other)
+            relay(self.connection, other)
 
     do_GET = do_HEAD = do_POST = do_PUT = do_PATCH = do_DELETE = do_OPTIONS = do_CONNECT
 
@@ -189,16 +189,3 @@ class _Proxy(BaseHTTPRequestHandler):
 
     def log_message(self, format: str, *args: object) -> None:
         log.debug(format, *args)
-
-
-def _relay(client: socket.socket, host: socket.socket) -> None:
-    """Pass on everything in both directions until one side ends."""
-    with selectors.DefaultSelector() as selector:
-        selector.register(client, selectors.EVENT_READ, (client, host))
-        selector.register(host, selectors.EVENT_READ, (host, client))
-        while True:
-            for key, _ in selector.select():
-                source, destination = key.data
-                if not (data := source.recv(65536)):
-                    return
-                destination.sendall(data)

@@ -23,7 +23,7 @@ def forwarded(dial: Callable[[], socket.socket]) -> Iterator[int]:
         def handle(self) -> None:
             if _is_ours(self.client_address[1], server.server_address[1]):
                 with suppress(OSError), dial() as remote:
-                    _relay(self.request, remote)
+                    relay(self.request, remote)
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
         server.daemon_threads = True
@@ -43,7 +43,7 @@ def _is_ours(from_port: int, to_port: int) -> bool:
     return bool(own) and all(int(row[7]) == os.geteuid() for row in own)
 
 
-def _relay(near: socket.socket, far: socket.socket) -> None:
+def relay(near: socket.socket, far: socket.socket) -> None:
     """Copy in both directions until either end closes."""
     poll = select.poll()
     ends = {near.fileno(): (near, far), far.fileno(): (far, near)}
