@@ -34,6 +34,7 @@ RETIRED: dict[str, tuple[int, str]] = {
     "{} nodes": (1, _IN_WORDS),
     "systemctl show -p Job {}": (1, "`unit_properties` runs the same command"),
     "systemctl show -p DynamicUser {}": (1, "`unit_properties` runs the same command"),
+    "systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles {}": (1, "`unit_files` runs the same command"),
     "{} cannot be read: {}; delete it": (1, "`read_stored` gives the same message"),
     "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it.": (
         _OF_THE_WRITER

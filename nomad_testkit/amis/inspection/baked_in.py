@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from fnmatch import fnmatch
 
 from nomad_testkit.agents.configuration import read_files, values_in
-from nomad_testkit.amis.inspection.configuration import config_files
+from nomad_testkit.amis.inspection.configuration import config_files, unit_files
 from nomad_testkit.amis.inspection.defects import PACKER_KEY, Defect
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
@@ -77,8 +77,7 @@ def secrets(host: Host, launched: float) -> list[Defect]:
     agents = host.agents.values()
     own = [path for agent in agents for path in (*agent.config_paths, agent.data_dir) if path]
     if units := [agent.unit for agent in agents if agent.unit]:
-        shown = host.run(f"systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles {shlex.join(units)}").stdout
-        own += re.findall(r"(?<=[= ])/\S+", shown)
+        own += unit_files(host, units)
     skipped = " -o ".join(f"-name {shlex.quote(name)}" for name in LIBRARIES)
     grep = f"env LC_ALL=C grep -IlE {shlex.quote('|'.join(_SECRETS.values()))}"
     search = f"\\( {skipped} \\) -prune -o -type f -size -4096k -exec {grep} {{}} +"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 import re
 import shlex
+from collections.abc import Sequence
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.configuration import option_values, without_values
@@ -47,6 +48,13 @@ def config_files(host: Host, agent: Agent) -> list[str]:
     named = f"find -L {paths} -maxdepth 0 -type f"
     inside = f"find -L {paths} -mindepth 1 -maxdepth 1 -type f \\( -name '*.hcl' -o -name '*.json' \\)"
     return host.run(f"{named} && {inside}", sudo=True).stdout.splitlines()
+
+
+def unit_files(host: Host, units: Sequence[str]) -> list[str]:
+    """List the definitions, drop-ins and environment files of one or more units. Raise HostError."""
+    # Each environment file has a line, of which `unit_properties` would keep only the last.
+    shown = host.run(f"systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles {shlex.join(units)}").stdout
+    return re.findall(r"(?<=[= ])/\S+", shown)
 
 
 def configuration_error(host: Host, agent: Agent) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from nomad_testkit.amis.inspection.baked_in import SEARCH_SECONDS
-from nomad_testkit.amis.inspection.configuration import config_files, config_paths
+from nomad_testkit.amis.inspection.configuration import config_files, config_paths, unit_files
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError
 from nomad_testkit.files.scripts import script
@@ -87,10 +87,10 @@ def agent_paths(host: Host) -> list[str]:
     """List the agents' configuration, their units, and the files that these read and run. Raise HostError."""
     agents = host.known_agents.values()
     paths = [path for agent in agents for path in (*config_paths(host, agent), *config_files(host, agent))]
-    if named := shlex.join(agent.unit for agent in agents if agent.unit):
-        shown = host.run(f"systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles {named}").stdout
-        paths += re.findall(r"(?<=[= ])/\S+", shown)
-        paths += re.findall(r"\bpath=(/\S+)", host.run(f"systemctl show -p ExecStart,ExecStartPre {named}").stdout)
+    if names := [agent.unit for agent in agents if agent.unit]:
+        paths += unit_files(host, names)
+        commands = host.run(f"systemctl show -p ExecStart,ExecStartPre {shlex.join(names)}").stdout
+        paths += re.findall(r"\bpath=(/\S+)", commands)
     paths += [agent.binary for agent in agents if agent.binary]
     # The listing of the disk follows no link.
     real = host.run(f"realpath -zm -- {shlex.join(paths)}", sudo=True).stdout.split("\0")[:-1] if paths else []

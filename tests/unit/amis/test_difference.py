@@ -246,3 +246,13 @@ def test_an_argument_that_is_no_ami_is_refused() -> None:
     result = call("ami", "diff", "yesterday", "ami-0123456789abcdef0")
     assert result.exit_code == 2
     assert "'OLD': found 'yesterday', expected an AMI id" in result.stderr
+
+
+def test_the_agents_paths_include_every_file_of_their_units() -> None:
+    files = (
+        "EnvironmentFiles=/a.env (ignore_errors=no)\nEnvironmentFiles=/b.env (ignore_errors=yes)\n"
+        "FragmentPath=/n.service\nDropInPaths=/a.conf /b.conf\n"
+    )
+    host = Mock(known_agents={"nomad": Agent("nomad", unit="n.service")})
+    host.run = lambda command, **_: Mock(stdout=files if "FragmentPath" in command else "")
+    assert contents.agent_paths(host) == ["/a.env", "/b.env", "/n.service", "/a.conf", "/b.conf"]
