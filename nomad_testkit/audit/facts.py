@@ -28,7 +28,7 @@ from nomad_testkit.old_names import warn_of_input
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
-from nomad_testkit.targets.aws.scaling_groups import scaling_groups
+from nomad_testkit.targets.aws.scaling_groups import launch_settings, scaling_groups
 from nomad_testkit.targets.base import find_image, find_instances
 
 if TYPE_CHECKING:
@@ -267,39 +267,27 @@ class Cloud:
         """Return a host's auto scaling group, if it has one."""
 
         def by_instance(api: Any) -> dict[str, Json]:
-            groups = scaling_groups(api, self._run_id)
+            groups = scaling_groups(api("autoscaling"), self._run_id)
             return {one["InstanceId"]: group for group in groups for one in group["Instances"]}
 
-        return self._ask("autoscaling", "groups", by_instance).get(host.host.instance_id)
+        return self._ask("groups", by_instance).get(host.host.instance_id)
 
     def lifecycle_hooks(self, group: Json) -> Sequence[Json]:
         """List the lifecycle hooks of an auto scaling group."""
         name = group["AutoScalingGroupName"]
         answer = self._ask(
-            "autoscaling", ("hooks", name), lambda api: api.describe_lifecycle_hooks(AutoScalingGroupName=name)
+            ("hooks", name), lambda api: api("autoscaling").describe_lifecycle_hooks(AutoScalingGroupName=name)
         )
         return list(answer["LifecycleHooks"])
 
     def has_image(self, image_id: str) -> bool:
         """Return whether an AMI can be launched."""
-        return self._ask("ec2", ("image", image_id), lambda api: find_image(api, image_id)) is not None
+        return self._ask(("image", image_id), lambda api: find_image(api("ec2"), image_id)) is not None
 
     def next_image(self, group: Json) -> str:
         """Return the AMI of the next host that an auto scaling group launches."""
-        mixed = group.get("MixedInstancesPolicy", {}).get("LaunchTemplate", {}).get("LaunchTemplateSpecification")
-        key = ("next image", group["AutoScalingGroupName"])
-        if template := group.get("LaunchTemplate") or mixed:
-            asked = {
-                "LaunchTemplateId": template["LaunchTemplateId"],
-                "Versions": [template.get("Version", "$Default")],
-            }
-            versions = self._ask("ec2", key, lambda api: api.describe_launch_template_versions(**asked))
-            return str(versions["LaunchTemplateVersions"][0]["LaunchTemplateData"].get("ImageId", ""))
-        names = [group["LaunchConfigurationName"]]
-        found = self._ask(
-            "autoscaling", key, lambda api: api.describe_launch_configurations(LaunchConfigurationNames=names)
-        )
-        return str(found["LaunchConfigurations"][0]["ImageId"])
+        settings = self._ask(("next image", group["AutoScalingGroupName"]), lambda api: launch_settings(api, group))
+        return str(settings.get("ImageId", ""))
 
     def inbound_rules(self, host: HostFacts) -> list[tuple[str, Rule]]:
         """List the inbound rules of a host, each with the id of its security group."""
@@ -316,29 +304,28 @@ class Cloud:
         ends = (self.party(sender), self.party(receiver), port)
         if missing := missing_rule(self._security_groups(), *ends):
             return missing
-        return dropped_by(self._ask("ec2", "acls", lambda api: network_acls(api, self._parties())), *ends) or ""
+        return dropped_by(self._ask("acls", lambda api: network_acls(api("ec2"), self._parties())), *ends) or ""
 
     def _instances(self) -> Mapping[str, Json]:
         filters = {f"tag:{RUN_TAG}": [self._run_id], "instance-state-name": ["running"]}
-        return self._ask("ec2", "instances", lambda api: find_instances(api, filters))
+        return self._ask("instances", lambda api: find_instances(api("ec2"), filters))
 
     def _parties(self) -> list[Party]:
         return [Party.of("", "", facts) for facts in self._instances().values()]
 
     def _security_groups(self) -> Mapping[str, Json]:
-        return self._ask("ec2", "security groups", lambda api: security_groups(api, self._parties()))
+        return self._ask("security groups", lambda api: security_groups(api("ec2"), self._parties()))
 
-    def _ask(self, service: str, key: object, request: Callable[[Any], T]) -> T:
+    def _ask(self, key: object, request: Callable[[Callable[[str], Any]], T]) -> T:
         if self._client is None:
             raise NotChecked("needs an EC2 API")
         if key not in self._known:
             try:
-                self._known[key] = request(self._client(service))
+                self._known[key] = request(self._client)
             except AWS_ERRORS as error:
                 self._known[key] = NotChecked(describe_error(error))
-        if isinstance(answer := self._known[key], NotChecked):
-            raise NotChecked(str(answer))
-        return answer  # type: ignore[no-any-return]
+        answer: T = known(self._known[key])
+        return answer
 
 
 def each(items: Iterable[T], judge: Callable[[T], Iterable[Any]]) -> Iterator[Any]:

@@ -30,7 +30,7 @@ from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specifi
 from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, as_probe, describe_error
-from nomad_testkit.targets.aws.scaling_groups import scaling_groups
+from nomad_testkit.targets.aws.scaling_groups import launch_settings, scaling_groups, template_of
 from nomad_testkit.targets.base import as_target, find_image, group_of
 from nomad_testkit.wait import Deadline, wait_until
 
@@ -114,7 +114,7 @@ def renew(cluster: Cluster, hosts: Collection[Host], *, within: float = WITHIN) 
             with Repairs() as repairs:
                 for group in own.values():
                     suspend(cluster, group["AutoScalingGroupName"], _INTERFERING, repairs)
-                    if template := _template_of(group):
+                    if template := template_of(group):
                         latest = source_of(group, {**template, "Version": "$Latest"})
                         update(cluster, group["AutoScalingGroupName"], **latest)
                 replaced += _replace_all(replacer, own, [host for host in left if host.instance.group in own], 1)
@@ -131,13 +131,6 @@ def ungrouped(cluster: Cluster, hosts: Collection[Host]) -> list[Host]:
     groups = scaling_groups(as_target(cluster.target).client("autoscaling"), cluster.run_id)
     grouped = {instance_id for group in groups for instance_id in members(group)}
     return [host for host in hosts if host.instance_id not in grouped]
-
-
-def _template_of(group: Json) -> Json | None:
-    """Return a group's launch template; None if it has a launch configuration."""
-    mixed = group.get("MixedInstancesPolicy", {}).get("LaunchTemplate", {})
-    template: Json | None = group.get("LaunchTemplate") or mixed.get("LaunchTemplateSpecification")
-    return template
 
 
 def stages(cluster: Cluster, names: Sequence[str]) -> list[list[str]]:
@@ -283,21 +276,8 @@ def launch_data(cluster: Cluster, group: Json) -> dict[str, Any]:
             f"{group['AutoScalingGroupName']} has launch templates for single instance types; expected one for the "
             "group, since a rollout has one AMI"
         )
-    if template := _template_of(group):
-        answer = (
-            as_target(cluster.target)
-            .client("ec2")
-            .describe_launch_template_versions(
-                LaunchTemplateId=template["LaunchTemplateId"], Versions=[template.get("Version") or "$Default"]
-            )
-        )
-        return dict(answer["LaunchTemplateVersions"][0]["LaunchTemplateData"])
-    answer = (
-        as_target(cluster.target)
-        .client("autoscaling")
-        .describe_launch_configurations(LaunchConfigurationNames=[group["LaunchConfigurationName"]])
-    )
-    return as_template(answer["LaunchConfigurations"][0])
+    settings = launch_settings(as_target(cluster.target).client, group)
+    return settings if template_of(group) else as_template(settings)
 
 
 def as_template(configuration: Json) -> dict[str, Any]:

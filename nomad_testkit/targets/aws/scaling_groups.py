@@ -1,8 +1,8 @@
-"""Query auto scaling groups (DescribeAutoScalingGroups). Each function takes a client, and raises AWS_ERRORS."""
+"""Query auto scaling groups, and what they launch. Each function that takes a client raises AWS_ERRORS."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
@@ -32,3 +32,22 @@ def find_scaling_group(autoscaling: Any, name: str) -> Json | None:
     # A single group needs no second page.
     groups: list[Json] = autoscaling.describe_auto_scaling_groups(AutoScalingGroupNames=[name])["AutoScalingGroups"]
     return groups[0] if groups else None
+
+
+def template_of(group: Json) -> Json | None:
+    """Return a group's launch template; None if it has a launch configuration."""
+    mixed = group.get("MixedInstancesPolicy", {}).get("LaunchTemplate", {})
+    template: Json | None = group.get("LaunchTemplate") or mixed.get("LaunchTemplateSpecification")
+    return template
+
+
+def launch_settings(client: Callable[[str], Any], group: Json) -> dict[str, Any]:
+    """Return the data of a group's launch template, or else its launch configuration."""
+    if template := template_of(group):
+        answer = client("ec2").describe_launch_template_versions(
+            LaunchTemplateId=template["LaunchTemplateId"], Versions=[template.get("Version") or "$Default"]
+        )
+        return dict(answer["LaunchTemplateVersions"][0]["LaunchTemplateData"])
+    names = [group["LaunchConfigurationName"]]
+    answer = client("autoscaling").describe_launch_configurations(LaunchConfigurationNames=names)
+    return dict(answer["LaunchConfigurations"][0])

@@ -2,6 +2,7 @@
 # mypy: allow-untyped-defs, allow-untyped-calls
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import audit_rows
 import pytest
@@ -265,3 +266,15 @@ def test_an_agent_token_is_missing_only_if_consul_refuses_it(acls, is_accepted, 
     facts.agents["consul"].is_token_accepted = is_accepted
     found = report("agent-token-missing", facts)
     assert (len(found.findings), len(found.not_checked)) == counts
+
+
+def test_the_next_image_is_that_of_the_template_or_the_launch_configuration() -> None:
+    clients = {"ec2": Mock(), "autoscaling": Mock()}
+    versions = clients["ec2"].describe_launch_template_versions
+    versions.return_value = {"LaunchTemplateVersions": [{"LaunchTemplateData": {"ImageId": "ami-1"}}]}
+    configurations = clients["autoscaling"].describe_launch_configurations
+    configurations.return_value = {"LaunchConfigurations": [{"ImageId": "ami-2"}]}
+    cloud = Cloud(lambda service: clients[service])
+    assert cloud.next_image({"AutoScalingGroupName": "a", "LaunchTemplate": {"LaunchTemplateId": "lt-1"}}) == "ami-1"
+    assert cloud.next_image({"AutoScalingGroupName": "b", "LaunchConfigurationName": "b"}) == "ami-2"
+    versions.assert_called_once_with(LaunchTemplateId="lt-1", Versions=["$Default"])
