@@ -51,12 +51,11 @@ def find_lost(
     older_than: timedelta | None,
     expired: bool = False,
     now: datetime | None = None,
-    in_use: Iterable[str] = (),
     journals: Mapping[str, Journal] | None = None,
-    unasked: list[str] | None = None,
+    unasked: list[str],
     home: Clients | None = None,
 ) -> list[LostRun]:
-    """Find the runs whose oldest resource is older than `older_than`, except those `in_use`.
+    """Find the runs whose oldest resource is older than `older_than`, whether or not they are in use.
 
     With `expired`, runs whose expiry tag has passed are found too.
 
@@ -65,12 +64,12 @@ def find_lost(
     a run that has nothing else left counts as created at the end of the day in its id, or at its expiry if earlier.
 
     A region that refuses, for instance by a policy of the organisation, does not stop the search: a line about it is
-    added to `unasked`. Raise TeardownError if `unasked` is None, or if every region refused. A tag index that cannot be
-    read is reported in the same way, but all else in its region is still searched. `home` is that of `TagSearch`.
+    added to `unasked`. Raise TeardownError if every region refused. A tag index that cannot be read is reported in
+    the same way, but all else in its region is still searched. `home` is that of `TagSearch`.
     """
     now = now or datetime.now(UTC)
     runs: dict[str, dict[str, list[Resource]]] = {}
-    spared, seen = set(in_use), set()
+    seen: set[Resource] = set()
     failures: list[str] = []
     for number, (region, client) in enumerate(regions.items()):
         is_first = number == len(failures)
@@ -79,20 +78,17 @@ def find_lost(
             resources_there = _look(region, client, journals or {}) + search.find()
         except TeardownError as error:
             failures.append(str(error))
-            if unasked is None or len(failures) == len(regions):
+            if len(failures) == len(regions):
                 raise TeardownError("\n".join(failures)) from error
             unasked.append(str(error))
             continue
         if search.unsearched:
-            line = f"{region}: {'; '.join(search.unsearched.values())}"
-            if unasked is None:
-                raise TeardownError(line)
-            unasked.append(line)
+            unasked.append(f"{region}: {'; '.join(search.unsearched.values())}")
         for resource in resources_there:
             day = _RUN_ID.fullmatch(resource.run_id)
             if day is None:
                 logger.warning("%s in %s is left alone: no run is called %r", resource, region, resource.run_id)
-            elif resource.run_id not in spared and (not is_account_wide(resource) or resource not in seen):
+            elif not is_account_wide(resource) or resource not in seen:
                 seen.add(resource)
                 runs.setdefault(resource.run_id, {}).setdefault(region, []).append(resource)
     lost = []

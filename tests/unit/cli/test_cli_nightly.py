@@ -72,7 +72,7 @@ def test_a_sweep_deletes_the_snapshot_that_a_night_could_not(nights: Nights, mon
     nights.refuse(monkeypatch, "delete_snapshot", "UnauthorizedOperation")
     assert f"is deleted, but not {old}" in call("nightly", "--target", "aws").stdout
     regions = {"us-east-1": nights.client}
-    (lost,) = find_lost(regions, older_than=timedelta(0))
+    (lost,) = find_lost(regions, unasked=[], older_than=timedelta(0))
     assert destroy_lost(lost, regions) == [f"snapshot {old}"]
 
 

@@ -78,7 +78,7 @@ def roles() -> set[str]:
 
 
 def lost(now: datetime | None = None, **how: Any) -> list[LostRun]:
-    return find_lost(REGIONS, older_than=AGE, now=now or later(), **how)
+    return find_lost(REGIONS, unasked=[], older_than=AGE, now=now or later(), **how)
 
 
 def call(*arguments: str) -> Result:
@@ -142,7 +142,7 @@ def test_an_ami_that_is_to_be_kept_is_no_leftover() -> None:
 
 def test_a_run_is_as_old_as_the_first_of_what_is_left() -> None:
     instance(OLD)
-    assert find_lost(REGIONS, older_than=AGE) == []
+    assert find_lost(REGIONS, unasked=[], older_than=AGE) == []
     assert lost(datetime.now(UTC) + timedelta(hours=5)) == []
     (run,) = lost()
     assert abs(run.started - datetime.now(UTC)) < timedelta(minutes=10)
@@ -163,7 +163,7 @@ def test_a_run_lives_until_the_last_time_that_its_tags_tell() -> None:
     instance(OTHER)  # says nothing, and so never expires
 
     def expired(hours: float) -> list[str]:
-        found = find_lost(REGIONS, older_than=None, expired=True, now=now + timedelta(hours=hours))
+        found = find_lost(REGIONS, unasked=[], older_than=None, expired=True, now=now + timedelta(hours=hours))
         return [run.run_id for run in found]
 
     assert expired(1.5) == []
@@ -182,11 +182,6 @@ def test_only_what_has_expired_is_swept_as_expired() -> None:
     swept = call("--expired")
     assert (swept.exit_code, f"{late} is destroyed: 1 resources" in swept.output) == (0, True)
     assert groups() == set(others)
-
-
-def test_a_run_in_use_is_spared() -> None:
-    instance(OLD)
-    assert lost(in_use=[OLD]) == []
 
 
 @pytest.mark.parametrize("value", ["*", "nt-*", "nt-20260314-", "", "production", f"{OLD}-2", f"my-{OLD}"])
@@ -214,8 +209,8 @@ def test_a_journal_tells_of_what_the_tags_index_does_not_show_yet(tmp_path: Path
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(shown, "get_paginator", lambda what: Empty() if "security" in what else real(what))
-        assert find_lost({NEAR: REGIONS[NEAR]}, older_than=AGE, now=later()) == []
-        (run,) = find_lost({NEAR: REGIONS[NEAR]}, older_than=AGE, now=later(), journals={OLD: journal})
+        assert find_lost({NEAR: REGIONS[NEAR]}, unasked=[], older_than=AGE, now=later()) == []
+        (run,) = find_lost({NEAR: REGIONS[NEAR]}, unasked=[], older_than=AGE, now=later(), journals={OLD: journal})
         destroy_lost(run, REGIONS, journal=journal)
     assert groups() == {"mine"}
 

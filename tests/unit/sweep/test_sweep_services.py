@@ -162,14 +162,14 @@ def test_what_is_not_deleted_is_listed_at_once(left: Leftovers, kind: str) -> No
 
 def test_a_bucket_tells_the_age_of_its_run(left: Leftovers) -> None:
     bucket(left)
-    (run,) = find_lost({REGION: make_client, "eu-west-1": make_client}, older_than=timedelta(0))
+    (run,) = find_lost({REGION: make_client, "eu-west-1": make_client}, unasked=[], older_than=timedelta(0))
     assert abs(run.started - datetime.now(UTC)) < timedelta(minutes=10)
     assert [one.id for these in run.resources.values() for one in these] == ["arn:aws:s3:::state"]
 
 
 def test_a_run_without_an_age_is_older_than_its_expiry(left: Leftovers) -> None:
     make_client("sqs").create_queue(QueueName="jobs", tags=left.plain)
-    (run,) = find_lost({REGION: make_client}, older_than=timedelta(0), now=datetime(2020, 1, 2, tzinfo=UTC))
+    (run,) = find_lost({REGION: make_client}, unasked=[], older_than=timedelta(0), now=datetime(2020, 1, 2, tzinfo=UTC))
     assert run.started == run.expires
 
 
@@ -212,7 +212,7 @@ def test_global_services_are_read_from_the_index_of_us_east_1(left: Leftovers) -
     zone = "arn:aws:cloudfront::123456789012:distribution/E1"
     far = {"eu-west-1": lambda service: make_client(service, "eu-west-1")}
     with index([zone, ARN("kinesis", "stream/events")], left.tags):
-        (run,) = find_lost(far, older_than=None, expired=True, home=make_client)
+        (run,) = find_lost(far, unasked=[], older_than=None, expired=True, home=make_client)
     assert [one.id for one in run.resources["eu-west-1"]] == [zone]
 
 
