@@ -10,6 +10,7 @@ from typing import Any
 from botocore.exceptions import ClientError
 
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found, unless_missing
+from nomad_testkit.targets.base import pages_of
 
 Facts = Mapping[str, Any]
 
@@ -58,11 +59,10 @@ _OVER = ("deleted", "delete-complete", "cancelled", "closed", "expired", "failed
 
 def described(ec2: Any, noun: str, filters: Mapping[str, str], **request: Any) -> list[Facts]:
     """List the resources of a noun, without those that EC2 shows as deleted. Raise boto3's errors unchanged."""
-    call = _describe(noun)
     if filters:
         wanted = [{"Name": name, "Values": [value]} for name, value in filters.items()]
         request["Filter" if noun == "nat_gateway" else "Filters"] = wanted
-    pages = ec2.get_paginator(call).paginate(**request) if ec2.can_paginate(call) else [getattr(ec2, call)(**request)]
+    pages = pages_of(ec2, _describe(noun), **request)
     listed = [facts for page in pages for value in page.values() if isinstance(value, list) for facts in value]
     return [facts for facts in listed if not state_of(facts).startswith(_OVER)]
 

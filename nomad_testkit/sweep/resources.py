@@ -30,6 +30,7 @@ from nomad_testkit.runs.tags import (
 from nomad_testkit.sweep.packer_leftovers import untagged
 from nomad_testkit.targets.aws.errors import unless_missing
 from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups
+from nomad_testkit.targets.base import pages_of
 
 RUN_NAME = re.compile(r".*-nt-[0-9]{8}-[0-9a-f]{6}")
 DEFAULT = "sweep never deletes a default; if its VPC is not the run's, remove the tag"
@@ -222,11 +223,7 @@ class Inventory:
         if kind == VOLUME and self._attached_volumes:
             filters["status"] = [*_DETACHED, *_ATTACHED]
         wanted = [{"Name": name, "Values": [*values]} for name, values in filters.items()]
-        asked = {**look.asked, "Filters": wanted}
-        if client.can_paginate(look.describe):
-            answers = client.get_paginator(look.describe).paginate(**asked)
-        else:
-            answers = [getattr(client, look.describe)(**asked)]
+        answers = pages_of(client, look.describe, **look.asked, Filters=wanted)
         resources = [resource for answer in answers for resource in _resources(kind, look.listed(answer))]
         resources = [resource for resource in resources if resource.id not in self._spare]
         return [resource for resource in resources if not (resource.is_kept and self._spare_kept)]

@@ -212,6 +212,13 @@ def subnet_of(facts: Mapping[str, Any]) -> Subnet:
     return Subnet(facts["SubnetId"], facts["AvailabilityZone"], facts["CidrBlock"])
 
 
+def pages_of(client: Any, call: str, **request: Any) -> list[Any]:
+    """Return all pages of a response, whether or not its call has a paginator. Raise boto3's errors."""
+    if client.can_paginate(call):
+        return list(client.get_paginator(call).paginate(**request))
+    return [getattr(client, call)(**request)]
+
+
 def find_image(ec2: Any, image_id: str) -> Mapping[str, Any] | None:
     """Return the facts of an AMI (DescribeImages), or None if the region lacks it. Raise boto3's other errors."""
     from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of

@@ -13,6 +13,7 @@ from typing import Any
 
 from nomad_testkit.sweep.service_kinds import is_missing
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, retry_transient
+from nomad_testkit.targets.base import pages_of
 from nomad_testkit.wait import Deadline
 
 
@@ -58,10 +59,7 @@ class Listing:
     def _ask(self, client: Any, request: Mapping[str, Any], path: str) -> list[Any]:
         import jmespath
 
-        if client.can_paginate(self.operation):
-            pages = client.get_paginator(self.operation).paginate(**request)
-        else:
-            pages = [getattr(client, self.operation)(**request)]
+        pages = pages_of(client, self.operation, **request)
         return [name for page in pages for name in jmespath.search(path, page) or ()]
 
 
