@@ -51,31 +51,29 @@ class SourceImages:
         bundled: bool = False,
         login: Callable[[], str] = str,
     ) -> None:
-        self._cloud = target.ec2 if isinstance(target, EmbeddedTarget) and not bundled else None
-        if self._cloud and not self._cloud.records_lookups:
-            self._cloud = None
-        self._settings, self._progress, self._login = settings, progress, login
-        self._client = secrets.token_hex(8)
+        self._answers: Answers | None = None
+        if isinstance(target, EmbeddedTarget) and not bundled and target.ec2.records_lookups:
+            self._answers = Answers(target.ec2, secrets.token_hex(8), settings, progress)
+        self._login = login
         self._answered: set[Lookup] = set()
 
     @property
     def environment(self) -> dict[str, str]:
         """The variables by which the cloud recognizes Packer's requests."""
-        return build_variables(self._client) if self._cloud else {}
+        return build_variables(self._answers.client) if self._answers else {}
 
     def supplied(self, run_packer: Callable[[], T]) -> T:
         """Call `run_packer`, and again with each source AMI that it lacked.
 
         Raise PackerError if one cannot be had, and SourceRefused if a download is not what its vendor published.
         """
-        if self._cloud is None:
+        if (answers := self._answers) is None:
             return run_packer()
-        answers = Answers(self._cloud, self._client, self._settings, self._progress)
         while True:
             try:
                 return run_packer()
             except PackerError as error:
-                lookups = self._cloud.take_lookups(self._client)
+                lookups = answers.cloud.take_lookups(answers.client)
                 if not (lookups and _NOT_FOUND.search(str(error))):
                     raise
                 lookup, own = lookups[-1]
@@ -88,7 +86,7 @@ class SourceImages:
             self._answered.add(lookup)
 
 
-def answer_source(answers: Answers, lookup: Lookup, own: str, login: Callable[[], str] = str) -> None:
+def answer_source(answers: Answers, lookup: Lookup, own: str, login: Callable[[], str]) -> None:
     """Answer one lookup; `own` is the base image's id, if the lookup finds that. Raise as `supplied`."""
     is_mapped = answers.line(lookup) is not None
     if not is_mapped and (image := imported_for(lookup)):
