@@ -7,7 +7,6 @@ import posixpath
 import stat
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import cached_property
 from pathlib import Path
 
 _BLOCK = 2**20
@@ -55,6 +54,8 @@ class Tree:
                 self.entries[path] = _entry(f"{root}{path}")
                 if self.entries[path].is_directory:
                     pending.append(path)
+        self._users = self._names("/etc/passwd")
+        self._groups = self._names("/etc/group")
 
     def place(self, path: str) -> Path:
         """Return where an entry is on this machine."""
@@ -106,14 +107,6 @@ class Tree:
         """Return the names of an entry's user and group, or their numbers."""
         entry = self.entries[path]
         return f"{self._users.get(entry.uid, entry.uid)}:{self._groups.get(entry.gid, entry.gid)}"
-
-    @cached_property
-    def _users(self) -> dict[int, str]:
-        return self._names("/etc/passwd")
-
-    @cached_property
-    def _groups(self) -> dict[int, str]:
-        return self._names("/etc/group")
 
     def _names(self, table: str) -> dict[int, str]:
         rows = [line.split(":") for line in self.text(table).splitlines()]
