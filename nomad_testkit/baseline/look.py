@@ -16,7 +16,6 @@ from nomad_testkit.baseline.record import (
     FIREWALL,
     HOST,
     LIMITS,
-    METRICS,
     NODE,
     PORTS,
     ROUTES,
@@ -100,11 +99,6 @@ def metrics_of(host: Host, agent: AgentName) -> tuple[str, Facts] | str:
     except (AgentApiError, HostError, NeedsAccess) as error:
         return _why(error, host)
     return str(answer.get("Timestamp")), agents.gauges(answer, general_for(host))
-
-
-def metrics_section(agent: AgentName) -> str:
-    """Return the name of the section with an agent's metrics."""
-    return f"{METRICS} {agent}"
 
 
 def _why(error: Exception, host: Host) -> str:

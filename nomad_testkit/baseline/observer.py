@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from nomad_testkit.audit import Report, audit
 from nomad_testkit.audit.result import apply_waivers
@@ -15,12 +15,13 @@ from nomad_testkit.baseline import merging
 from nomad_testkit.baseline.comparison import Comparison, compare
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.finality import is_final
-from nomad_testkit.baseline.look import Look, agents_of, general_for, look_at, metrics_of, metrics_section
+from nomad_testkit.baseline.look import Look, agents_of, general_for, look_at, metrics_of
 from nomad_testkit.baseline.record import (
     AT_TIMES,
     CONFIG,
     FINDINGS,
     LIMITS,
+    METRICS,
     TASK,
     TASK_STARTS,
     Facts,
@@ -44,8 +45,6 @@ if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
-
-T = TypeVar("T")
 
 LOSS_SECONDS = 60.0
 """How long a loss has to last if the fact may only be late, as with a driver that is not yet detected."""
@@ -139,9 +138,9 @@ class Observer:
         with suppress(WaitTimeout):  # with a longer interval, no name counts as regular
             wait_until("the next metrics", probe, deadline=deadline if wanted else deadline.child(10), interval=1.0)
 
-    def _on_each_host(self, do: Callable[[Host], T]) -> list[T]:
+    def _on_each_host(self, do: Callable[[Host], None]) -> None:
         with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-baseline") as pool:
-            return list(pool.map(do, self._hosts))
+            list(pool.map(do, self._hosts))
 
     def _look_at(self, host: Host) -> None:
         running = {
@@ -166,12 +165,11 @@ class Observer:
     def _facts_of(self, host: Host) -> merging.HostFacts:
         facts = merging.over_time(self._looks[host])
         for agent in agents_of(self._cluster, host):
+            section = f"{METRICS} {agent}"
             if intervals := self._intervals.get((host, agent)):
-                facts.sections[metrics_section(agent)] = merging.over_intervals(list(intervals.values()))
+                facts.sections[section] = merging.over_intervals(list(intervals.values()))
             else:
-                facts.unseen[metrics_section(agent)] = self._unread.get(
-                    (host, agent), "the agent has only just started"
-                )
+                facts.unseen[section] = self._unread.get((host, agent), "the agent has only just started")
         for task in self._probes:
             if task.host == host:
                 _add_outcome(facts, task)

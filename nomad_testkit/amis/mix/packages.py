@@ -22,7 +22,6 @@ class Package:
 class Database(Protocol):
     """The packages of one tree. Methods raise OSError."""
 
-    tree: Tree
     packages: Mapping[str, Package]
     """By name; empty if the tree has no such database."""
     files: Collection[str]

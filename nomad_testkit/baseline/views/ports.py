@@ -70,8 +70,5 @@ class Ports:
     def __or__(self, other: Ports) -> Ports:
         return Ports(tuple(a | b for a, b in zip(self.bits, other.bits, strict=True)))
 
-    def __and__(self, other: Ports) -> Ports:
-        return Ports(tuple(a & b for a, b in zip(self.bits, other.bits, strict=True)))
-
     def __sub__(self, other: Ports) -> Ports:
         return Ports(tuple(a & ~b for a, b in zip(self.bits, other.bits, strict=True)))
