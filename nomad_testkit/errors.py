@@ -38,8 +38,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:  # nomad_testkit.setup imports this module on a Python that is too old, in order to say so
     from typing import Self
@@ -328,6 +329,22 @@ def wrapped_errors(error: BaseException) -> Iterator[BaseException]:
         seen.add(id(link))
         yield link
         link = link.__cause__ or (link.__context__ if link.__suppress_context__ else None)
+
+
+@contextmanager
+def errors_as(
+    kind: type[Exception], what: str, *caught: type[Exception], describe: Callable[[Any], object] = str
+) -> Iterator[None]:
+    """Raise `kind` for the `caught` errors of a block. Its message has `what` failed, and then the cause."""
+    try:
+        yield
+    except caught as error:
+        raise kind(f"{what}: {describe(error)}") from error
+
+
+def os_errors_as(kind: type[Exception], what: str) -> AbstractContextManager[None]:
+    """Like `errors_as`, for an OSError. Its number and file are left out, since `what` names the file."""
+    return errors_as(kind, what, OSError, describe=lambda error: error.strerror or error)
 
 
 def headline(error: BaseException) -> str:

@@ -51,7 +51,7 @@ from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.sweep.other_regions import copy_clients, destroy_copies, note_regions
 from nomad_testkit.sweep.packer_leftovers import ami_name, untagged
 from nomad_testkit.targets import remedy_for_ami, without_stored_ami
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, is_not_found, unless_missing
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error, is_not_found, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import LaunchRequest, Target, find_image, is_real_account, snapshots_of
 from nomad_testkit.targets.network import Instance
@@ -340,10 +340,8 @@ def _support_tokens(ec2: Any, ami: str, progress: Progress) -> None:
 
 
 def _image(target: Target, ami: str) -> Mapping[str, Any]:
-    try:
+    with aws_errors_as(DeployError, f"{ami} could not be described"):
         image = find_image(target.client("ec2"), ami)
-    except AWS_ERRORS as error:
-        raise DeployError(f"{ami} could not be described: {describe_error(error)}") from error
     if image is None:
         expected = f"expected one of that region (--nomad-ami){remedy_for_ami(target, ami)}"
         raise DeployError(f"found no AMI {ami} in {target.region}; {expected}")

@@ -13,7 +13,7 @@ from nomad_testkit.errors import DeployError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import remedy_for_ami
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.errors import aws_errors_as
 from nomad_testkit.targets.base import Target, find_image
 
 
@@ -38,7 +38,7 @@ def diff_amis(
     >>> print(diff_amis(settings, "ami-0a", "ami-0b", target=target, progress=print))  # doctest: +SKIP
     """
     settings = replace(settings, keep=False)
-    try:
+    with aws_errors_as(DeployError, f"{old} and {new} cannot be compared"):
         for ami in (old, new):
             if find_image(target.client("ec2"), ami) is None:
                 raise UsageError(f"found no AMI {ami} in {target.region}{remedy_for_ami(target, ami)}")
@@ -48,8 +48,6 @@ def diff_amis(
         ):
             progress(f"comparing {old} and {new}")
             return compare(before, after)
-    except AWS_ERRORS as error:
-        raise DeployError(f"{old} and {new} cannot be compared: {describe_error(error)}") from error
 
 
 @contextmanager

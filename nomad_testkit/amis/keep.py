@@ -24,7 +24,7 @@ from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, PROMOTED_TAG, RUN_TAG, e
 from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.other_regions import destroy_copies
 from nomad_testkit.targets import open_target
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, unless_missing
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import Target, find_image, find_instances, snapshots_of
 from nomad_testkit.targets.embedded import imported
@@ -176,11 +176,11 @@ class NightlyAmis:
 
     @contextmanager
     def _target(self) -> Iterator[Target]:
-        try:
-            with open_target(self.settings, progress=lambda line: None) as target:
-                yield target
-        except AWS_ERRORS as error:
-            raise DeployError(f"the AMIs of the nightly run {self.name!r}: {describe_error(error)}") from error
+        with (
+            aws_errors_as(DeployError, f"the AMIs of the nightly run {self.name!r}"),
+            open_target(self.settings, progress=lambda line: None) as target,
+        ):
+            yield target
 
 
 class _Stored(NightlyAmis):

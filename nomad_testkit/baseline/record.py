@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import TestkitError, UsageError, os_errors_as
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.ownership import replace_user_file
 from nomad_testkit.files.private import private_folder
@@ -215,8 +215,6 @@ def read_record(file: Path) -> Record:
 
 def write_record(record: Record, file: Path, **more: Any) -> None:
     """Write a record with `more` facts, whole or not at all. Raise TestkitError."""
-    try:
+    with os_errors_as(TestkitError, f"the baseline cannot be written to {file}"):
         private_folder(file.parent)
         replace_user_file(file, json.dumps(numbered({**more, **record.describe()}), indent=1) + "\n")
-    except OSError as error:
-        raise TestkitError(f"the baseline cannot be written to {file}: {error.strerror}") from error

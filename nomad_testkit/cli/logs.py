@@ -212,12 +212,10 @@ def _console(run: Run, cluster: Cluster, one: Host, lines: int, *, follow: bool)
 
 
 def _console_text(cluster: Cluster, one: Host) -> str:
-    from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+    from nomad_testkit.targets.aws.errors import aws_errors_as
 
-    try:
+    with aws_errors_as(TestkitError, f"the console of {one.name} cannot be read"):
         return as_target(cluster.target, "no console").console(one.instance)
-    except AWS_ERRORS as error:
-        raise TestkitError(f"the console of {one.name} cannot be read: {describe_error(error)}") from error
 
 
 def _added(before: str, now: str) -> str:

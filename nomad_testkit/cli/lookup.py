@@ -96,7 +96,7 @@ def opened_target(run: Run) -> Iterator[Source]:
     """Open the target of a run. Raises Ec2Error if it is gone, and DeployError if its API refuses a call."""
     from nomad_testkit.ec2.cut_off import is_cut_off, living_warden
     from nomad_testkit.targets import attach_target
-    from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+    from nomad_testkit.targets.aws.errors import aws_errors_as
 
     description = run.description()
     if "target" not in description:
@@ -117,10 +117,8 @@ def opened_target(run: Run) -> Iterator[Source]:
                 f"{run} is gone with its embedded EC2: {error}. "
                 f"`nomad-testkit down {called}` removes it from the list of runs"
             ) from error
-        try:
+        with aws_errors_as(DeployError, f"{run}: the EC2 API refuses a call"):
             yield target
-        except AWS_ERRORS as error:
-            raise DeployError(f"{run}: the EC2 API refuses a call: {describe_error(error)}") from error
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.credentials import Credentials, Https
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, errors_as
 from nomad_testkit.files.private import create_private, write_private
 from nomad_testkit.redaction import HIDDEN, remember
 from nomad_testkit.targets.login.description import Login
@@ -93,23 +93,19 @@ class RunSecrets:
         if security.acl:
             tokens = (CONSUL_MANAGEMENT, CONSUL_AGENT, CONSUL_DEFAULT, CONSUL_NOMAD, NOMAD_MANAGEMENT)
             values |= {name: str(uuid.uuid4()) for name in tokens}
-        try:
+        with errors_as(TestkitError, "the run's secrets cannot be written", OSError):
             folder.mkdir(mode=0o700)
             for name, value in values.items():
                 create_private(folder / name, value)
-        except OSError as error:
-            raise TestkitError(f"the run's secrets cannot be written: {error}") from error
         datacenter, region = security.consul_datacenter or region, security.nomad_region or region
         return cls(folder, {name: Secret(value) for name, value in values.items()}, authority, datacenter, region)
 
     @classmethod
     def load(cls, folder: Path) -> RunSecrets:
         """Read the secrets that another process created. Raises TestkitError if they cannot be read."""
-        try:
+        with errors_as(TestkitError, "the run's secrets cannot be read", OSError, ValueError, TypeError):
             values = {path.name: Secret(path.read_text()) for path in sorted(folder.iterdir())}
             return cls(folder, values, login=Login.from_json(values[LOGIN]) if LOGIN in values else None)
-        except (OSError, ValueError, TypeError) as error:
-            raise TestkitError(f"the run's secrets cannot be read: {error}") from error
 
     @classmethod
     def empty(cls, folder: Path) -> RunSecrets:

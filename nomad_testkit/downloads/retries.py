@@ -16,7 +16,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, os_errors_as
 
 ATTEMPTS = 3
 STALL_SECONDS = 90.0
@@ -79,12 +79,10 @@ def run_download(
     environment = {**(os.environ if env is None else env), "LC_ALL": "C.UTF-8"}
     for _ in range(ATTEMPTS):
         with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
-            try:
+            with os_errors_as(error, f"{words[0]} cannot be run"):
                 process = subprocess.Popen(
                     words, stdin=subprocess.DEVNULL, stdout=out, stderr=err, cwd=cwd, env=environment
                 )
-            except OSError as failure:
-                raise error(f"{words[0]} cannot be run: {failure.strerror}") from failure
             try:
                 status = _wait(process, seconds)
             except subprocess.TimeoutExpired as late:

@@ -30,7 +30,7 @@ from nomad_testkit.ec2.machines.syscalls import closing_fd
 from nomad_testkit.ec2.registry.store import pull_variables
 from nomad_testkit.ec2.vpc.callers import callers, missing_filter
 from nomad_testkit.ec2.vpc.network import VPC, CloudAddresses
-from nomad_testkit.errors import Ec2Error, Requirement
+from nomad_testkit.errors import Ec2Error, Requirement, errors_as
 from nomad_testkit.files.formats import read_facts
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.programs import missing, missing_machine
@@ -76,14 +76,12 @@ class EmbeddedEc2:
 
     def __init__(self, state_dir: Path) -> None:
         self.state_dir = state_dir
-        try:
+        with errors_as(Ec2Error, f"no embedded cloud is at {state_dir}", OSError, ValueError, KeyError):
             facts = read_facts(state_dir / DESCRIPTION, error=Ec2Error)
             self.region: str = facts["region"]
             self.endpoint_url: str = facts["endpoint_url"]
             self.warden_pid: int = facts["warden_pid"]
             self.credentials = AccessKey.of_cloud(state_dir, facts.get("access_key_id"))
-        except (OSError, ValueError, KeyError) as error:
-            raise Ec2Error(f"no embedded cloud is at {state_dir}: {error}") from error
         self._operations = facts.get("operations", SECOND_OPERATIONS if "access_key_id" in facts else FIRST_OPERATIONS)
         self.network_namespace: str = facts.get("network_namespace", "")
         """The path of the cloud's network namespace; empty for a cloud of an earlier release."""

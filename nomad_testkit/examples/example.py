@@ -12,7 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, ClassVar, Self
 
-from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean, near_miss
+from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean, errors_as, near_miss
 from nomad_testkit.examples.folders import FILE, files_in, find_folder
 from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts, Roles, check_roles
@@ -207,11 +207,9 @@ class Example:
                 )
             given[name] = (value, source)
         for name, (value, source) in given.items():
-            try:
+            with errors_as(SettingsError, source, ExampleError):
                 # Each alone, so that the error names its source; below all together, because they may need each other.
                 self._checked_value(name, value)
-            except ExampleError as error:
-                raise SettingsError(f"{source}: {error}") from error
         try:
             return self.replace(**{name: value for name, (value, _) in given.items()}) if given else self
         except ExampleError as error:

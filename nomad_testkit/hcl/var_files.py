@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import ExampleError
+from nomad_testkit.errors import ExampleError, os_errors_as
 from nomad_testkit.hcl import syntax
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import ParseError, is_metadata, literal, load_json, source_of, subtrees, unquoted
@@ -70,10 +70,8 @@ def in_file(file: Path, declared: Collection[str]) -> list[Assignment]:
 
 def read_text(file: Path) -> str:
     """Return the text of a file of variables. Raise ExampleError."""
-    try:
+    with os_errors_as(ExampleError, f"{file} cannot be read"):
         return syntax.read_text(file)
-    except OSError as error:
-        raise ExampleError(f"{file} cannot be read: {error.strerror or error}") from error
 
 
 def is_json(file: Path, text: str) -> bool:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import UsageError, did_you_mean
+from nomad_testkit.errors import UsageError, did_you_mean, os_errors_as
 from nomad_testkit.hcl import var_files as hcl_files
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import ParseError, expression_tree, parse_tree, source_of
@@ -163,10 +163,8 @@ def _files(folder: Path, *, folders: bool = False) -> list[str]:
 
 def read_text(path: Path) -> str:
     """Read a file in UTF-8, with or without a byte order mark, as Nomad does. Raises UsageError for any other."""
-    try:
+    with os_errors_as(UsageError, f"{path} cannot be read"):
         data = path.read_bytes()
-    except OSError as error:
-        raise UsageError(f"{path} cannot be read: {error.strerror}") from error
     remedy = f"expected UTF-8; `iconv -f {{}} -t UTF-8 {path}` converts it"
     for mark, encoding in _MARKS.items():
         if data.startswith(mark):

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit import substitutions
-from nomad_testkit.errors import AgentApiError, AgentSourceError, Cause, TestkitError, UsageError, stable
+from nomad_testkit.errors import AgentApiError, AgentSourceError, Cause, TestkitError, UsageError, errors_as, stable
 from nomad_testkit.jobs.files import (
     JobSource,
     Json,
@@ -128,8 +128,6 @@ def _run(command: Sequence[str], source: JobSource, folder: Path) -> subprocess.
     # The user's other variables are for another cluster; before 1.10 Nomad would copy Consul's token into the job.
     foreign = ("NOMAD_", "CONSUL_")
     kept = {name: value for name, value in os.environ.items() if not name.startswith(foreign) or "_VAR_" in name}
-    try:
+    with errors_as(UsageError, f"{source.label}: {command[0]} cannot convert this job", TestkitError):
         env = kept | {"CHECKPOINT_DISABLE": "1"}
         return complete(*command, stdin=source.text, cwd=folder, env=env, seconds=_SECONDS)
-    except TestkitError as error:
-        raise UsageError(f"{source.label}: {command[0]} cannot convert this job: {error}") from error

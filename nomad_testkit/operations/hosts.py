@@ -19,7 +19,7 @@ from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.health import WITHIN, await_leader, require_healthy
 from nomad_testkit.runs.tags import GROUP_TAG
 from nomad_testkit.targets.aws.capacity import require_unweighted
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.errors import aws_errors_as
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline
@@ -59,7 +59,7 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
     count = integer(f"hosts of {group}", count, least=1 if servers else 0)
     cluster.needs("ec2")
     autoscaling: Any = as_target(cluster.target).client("autoscaling")
-    try:
+    with aws_errors_as(DeployError, f"{group} could not be scaled to {count}"):
         groups = scaling_groups(autoscaling, cluster.run_id)
         named = {tag["Value"]: asg for asg in groups for tag in asg["Tags"] if tag["Key"] == GROUP_TAG}
         if group not in named and group in cluster.sizes:
@@ -84,8 +84,6 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
                 cluster.resize(group, size)
                 await_sizes(cluster, f"{size} {group}", {group: size}, Deadline.after(WITHIN), exactly=True)
             require_healthy(cluster)
-    except AWS_ERRORS as error:
-        raise DeployError(f"{group} could not be scaled to {count}: {describe_error(error)}") from error
 
 
 def _steps(group: str, running: int, count: int, *, servers: bool) -> Sequence[int]:

@@ -23,7 +23,15 @@ from nomad_testkit.cluster.steps import step
 from nomad_testkit.downloads.agents import Agent, identify
 from nomad_testkit.downloads.agents.versions import is_newer, upgrade_steps
 from nomad_testkit.downloads.architecture import machine_architecture
-from nomad_testkit.errors import AgentApiError, BrokenError, CommandFailed, DeployError, UsageError, WaitTimeout
+from nomad_testkit.errors import (
+    AgentApiError,
+    BrokenError,
+    CommandFailed,
+    DeployError,
+    UsageError,
+    WaitTimeout,
+    errors_as,
+)
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.faults.agent_config import RESTART_SECONDS
 from nomad_testkit.operations.health import WITHIN, await_leader, client_checks, require_healthy, server_checks
@@ -59,10 +67,8 @@ def upgrade(cluster: Cluster, binary: Agent | Path, *, between: Callable[[Host],
     cluster.needs(agent.name)
     servers = list(servers_of(cluster, agent.name))
     clients = [host for host in hosts_of(cluster, agent.name) if host not in servers]
-    try:
+    with errors_as(DeployError, "nothing was upgraded, since the version on some hosts is unknown", Unanswered):
         old = _check_program(agent, [*servers, *clients])
-    except Unanswered as error:
-        raise DeployError(f"nothing was upgraded, since the version on some hosts is unknown: {error}") from error
     for host in old:
         host.unit_of(agent.name)  # a host without one must not end the upgrade halfway
     for version in set(old.values()):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, errors_as
 from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings
 from nomad_testkit.settings import Settings, empty_variables, ini_files, mistyped_variables, table
 from nomad_testkit.settings.ini_files import mistyped_keys
@@ -78,10 +78,8 @@ def load_project() -> Project:
     likely = (*ini.files, *(folder / "pyproject.toml" for folder in (here, *here.parents)))
     pytests = [file for file in likely if file not in own and file.is_file()][:1]
     code = ini_files.conftests(root := pytests[0].parent if pytests else here, here)
-    try:
+    with errors_as(SettingsError, f"cannot read the pytest configuration of {here}", OSError):
         related = any(_MENTIONED.search(file.read_bytes()) for file in (*pytests, *code))
-    except OSError as error:
-        raise SettingsError(f"cannot read the pytest configuration of {here}: {error}") from error
     ini_files.refuse_foreign([*own, *pytests, *code] if related else own, here)
     read = own
     if related:

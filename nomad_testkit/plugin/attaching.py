@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, NoReturn, cast
 
-from nomad_testkit.errors import Ec2Error, FaultError, Lacking, SettingsError, TestkitError, UsageError
+from nomad_testkit.errors import Ec2Error, FaultError, Lacking, SettingsError, TestkitError, UsageError, errors_as
 from nomad_testkit.examples.example import Example
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.source import is_connected
@@ -24,10 +24,8 @@ logger = logging.getLogger(__name__)
 def attached_run(settings: Settings) -> Run:
     """Return the run that the setting `attach` names. Raise SettingsError unless `up` has left it up."""
     source = settings.source("attach")
-    try:
+    with errors_as(SettingsError, source, UsageError):
         run = Run.find(str(settings.attach))
-    except UsageError as error:
-        raise SettingsError(f"{source}: {error}") from error
     description = run.description()
     if not (description.get("kept") and description.get("hosts")):
         raise SettingsError(
@@ -60,10 +58,8 @@ def attached_example(settings: Settings) -> Example:
     run = attached_run(settings)
     if finds_connected(settings):
         return cast("Example", NoExample(run))
-    try:
+    with errors_as(SettingsError, f"{settings.source('attach')}: the infrastructure of {run} has changed", UsageError):
         return Example.from_description(run.description()["example"])
-    except UsageError as error:
-        raise SettingsError(f"{settings.source('attach')}: the infrastructure of {run} has changed: {error}") from error
 
 
 def refuse_topology(settings: Settings, asked: tuple[str, ...], topology: str) -> None:
@@ -102,10 +98,8 @@ def attached_target(settings: Settings) -> Iterator[Source]:
         raise SettingsError(f"{source}: {run} is in use: it is being deployed or destroyed")
     with ExitStack() as stack:
         stack.callback(lock.release)
-        try:
+        with errors_as(SettingsError, f"{source}: {run} is gone with its embedded EC2", Ec2Error):
             target = stack.enter_context(attach_target(run.description()["target"]))
-        except Ec2Error as error:
-            raise SettingsError(f"{source}: {run} is gone with its embedded EC2: {error}") from error
         yield target
 
 
@@ -130,11 +124,9 @@ def attached_cluster(settings: Settings, target: Source) -> Iterator[Cluster]:
         save=lambda changed: run.amend(changed.describe()),
     )
     with closing(cluster):
-        try:
+        with errors_as(SettingsError, settings.source("attach"), FaultError):
             for fault in require_recovered(cluster):
                 logger.warning("%s: %s", cluster.run_id, fault)
-        except FaultError as error:
-            raise SettingsError(f"{settings.source('attach')}: {error}") from error
         regroup_after_kill(run, cluster)
         cluster.refresh()
         for job in left_jobs(cluster):

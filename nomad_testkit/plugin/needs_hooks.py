@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import TestkitError, UsageError, errors_as
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.planning import PLANNED, subject_of
 from nomad_testkit.plugin.session import SETTINGS
@@ -56,14 +56,12 @@ def check_markers(items: list[pytest.Item]) -> None:
             continue
         from nomad_testkit.cluster.needs import check_needs
 
-        try:
+        with errors_as(UsageError, f"{item.nodeid}: the marker {MARKER}", UsageError):
             if any(mark.kwargs or not mark.args for mark in marks):
                 raise UsageError(f'expected only names of needs, such as {MARKER}("consul", "shell")')
             check_needs(*_needs_of(item))
             if not topologies.uses(item, _CLUSTER):
                 raise UsageError(f"expected a test that uses the fixture {_CLUSTER}")
-        except UsageError as error:
-            raise UsageError(f"{item.nodeid}: the marker {MARKER}: {error}") from error
 
 
 def _has_no_terraform(item: pytest.Item) -> bool:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TextIO
 
 import pytest
 
-from nomad_testkit.errors import ExampleError, SettingsError, near_miss
+from nomad_testkit.errors import ExampleError, SettingsError, errors_as, near_miss
 from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.settings import STARTS, Settings, every_spelling, table
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, own_ini, read_keys
@@ -117,10 +117,8 @@ def _of_row(settings: Settings, name: str) -> Settings:
     lines = {line.name: line for line in settings.more_examples}
     if name not in lines:
         raise SettingsError(f"--nomad-row: nomad_more_examples has no line {name}; {near_miss(name, lines)}")
-    try:
+    with errors_as(SettingsError, settings.source("more_examples"), ExampleError):
         return replace(settings_of_line(settings, lines[name]), example=settings.example)
-    except ExampleError as error:
-        raise SettingsError(f"{settings.source('more_examples')}: {error}") from error
 
 
 def _options_of(config: pytest.Config) -> dict[str, Any]:

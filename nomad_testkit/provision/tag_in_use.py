@@ -12,7 +12,7 @@ from nomad_testkit.errors import DeployError, UsageError
 from nomad_testkit.modules.steps import Creates
 from nomad_testkit.provision.apply import Context, DiscoveryTag, Plan, apply, key_pair_step
 from nomad_testkit.runs.tags import KEY_PAIR, RUN_TAG, tag_value
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, aws_errors_as, retry_transient
 from nomad_testkit.targets.base import Target, find_instances
 from nomad_testkit.wait import Deadline
 from nomad_testkit.words import short_list
@@ -41,10 +41,8 @@ def others_bearing(client: Callable[[str], Any], key: str, value: str, run_id: s
     """Return the instances with a tag that are not this run's, by their run. Raise DeployError if AWS refuses."""
     look = partial(find_instances, client("ec2"), {f"tag:{key}": [value], "instance-state-name": _ALIVE})
     what = f"the instances with the tag {key}={value}"
-    try:
+    with aws_errors_as(DeployError, f"{what} cannot be listed"):
         instances = retry_transient(what, look, deadline=Deadline.after(RETRY_SECONDS))
-    except AWS_ERRORS as error:
-        raise DeployError(f"{what} cannot be listed: {describe_error(error)}") from error
     others: dict[str, list[str]] = {}
     for instance_id, facts in instances.items():
         if (run := tag_value(facts.get("Tags", ()), RUN_TAG)) != run_id:

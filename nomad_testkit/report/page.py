@@ -19,7 +19,7 @@ from markupsafe import Markup, escape
 
 from nomad_testkit.bundled_suites import AMI, BOOT
 from nomad_testkit.cluster.timeline import PHASES
-from nomad_testkit.errors import SettingsError, TestkitError
+from nomad_testkit.errors import SettingsError, TestkitError, os_errors_as
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.report import causes
 from nomad_testkit.report.changes import brief, changes
@@ -42,10 +42,8 @@ def write(report: RunReport, path: Path, closing: Closing | None = None) -> Path
     >>> write(report, Path("report.html"))  # doctest: +SKIP
     """
     text = render(report, path.absolute().parent, closing)
-    try:
+    with os_errors_as(TestkitError, f"the report cannot be written to {path}"):
         replace_private(path, text, errors="replace")
-    except OSError as error:
-        raise TestkitError(f"the report cannot be written to {path}: {error.strerror or error}") from error
     return path
 
 

@@ -12,7 +12,7 @@ from datetime import date
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import TestkitError, UsageError, near_miss
+from nomad_testkit.errors import TestkitError, UsageError, errors_as, near_miss
 from nomad_testkit.files.ownership import replace_user_file, user_folder
 from nomad_testkit.results.acceptances import EVERY_LOSS, Accepted
 from nomad_testkit.results.result import id_of
@@ -62,25 +62,22 @@ def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
     known = {replace(one, reason="") for one in read_accepted(file)}
     folder = file.with_name(FOLDER)
     added: list[Accepted] = []
-    try:
-        with ExitStack() as undo:
-            for one in acceptances:
-                if replace(one, reason="") in known:
-                    continue
-                text = f"{_HEADER}\n{as_toml(one)}"
-                # Two branches choose the same name only for the same content, which git merges.
-                path = folder / f"{one.id}-{hashlib.sha256(text.encode()).hexdigest()[:8]}.toml"
-                while path.exists():  # it was edited since
-                    path = path.with_stem(f"{path.stem}-2")
-                added += parse_accepted(text.encode(), path)  # a file that no night can read is never written
-                if not folder.is_dir():
-                    user_folder(folder)
-                undo.callback(path.unlink, missing_ok=True)
-                replace_user_file(path, text)
-                path.chmod(0o644)
-            undo.pop_all()
-    except (OSError, UnicodeError) as error:
-        raise TestkitError(f"{folder} cannot be written: {error}") from error
+    with errors_as(TestkitError, f"{folder} cannot be written", OSError, UnicodeError), ExitStack() as undo:
+        for one in acceptances:
+            if replace(one, reason="") in known:
+                continue
+            text = f"{_HEADER}\n{as_toml(one)}"
+            # Two branches choose the same name only for the same content, which git merges.
+            path = folder / f"{one.id}-{hashlib.sha256(text.encode()).hexdigest()[:8]}.toml"
+            while path.exists():  # it was edited since
+                path = path.with_stem(f"{path.stem}-2")
+            added += parse_accepted(text.encode(), path)  # a file that no night can read is never written
+            if not folder.is_dir():
+                user_folder(folder)
+            undo.callback(path.unlink, missing_ok=True)
+            replace_user_file(path, text)
+            path.chmod(0o644)
+        undo.pop_all()
     return added
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, os_errors_as
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.private import owner_only, sync_folder
 
@@ -80,11 +80,8 @@ class Journal:
     def _append(self, event: Mapping[str, Any]) -> None:
         # Numbered line by line, since several releases may write to one journal.
         line = json.dumps(numbered(event), separators=(",", ":")).encode() + b"\n"
-        with self._lock:
-            try:
-                self._write(line)
-            except OSError as error:
-                raise TestkitError(f"the journal {self.path} cannot be written: {error.strerror or error}") from error
+        with self._lock, os_errors_as(TestkitError, f"the journal {self.path} cannot be written"):
+            self._write(line)
 
     def _write(self, line: bytes) -> None:
         new = not self.path.exists()

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, errors_as
 from nomad_testkit.files.formats import FORMAT, RELEASE, numbered, read_stored
 from nomad_testkit.files.private import replace_private
 
@@ -54,7 +54,7 @@ def read_record(folder: Path) -> dict[str, Any]:
     Raises TestkitError for a damaged file, and for one that only a later release reads.
     """
     facts = _stored(folder)
-    try:
+    with errors_as(TestkitError, f"{folder / 'run.json'} is damaged", TypeError, AttributeError):
         if not isinstance(facts.get("target", {}), Mapping):
             raise TypeError(f"expected a table of the target's facts, found {facts['target']!r}")
         if facts.get("hosts"):
@@ -62,8 +62,6 @@ def read_record(folder: Path) -> dict[str, Any]:
             facts["hosts"] = [_known(HOST, host) for host in facts["hosts"]]
             facts["roles"] = _known(ROLES, facts["roles"])
             facts["timeline"] = [_known(TIMELINE, host) for host in facts["timeline"]]
-    except (TypeError, AttributeError) as error:
-        raise TestkitError(f"{folder / 'run.json'} is damaged: {error}") from error
     return {name: value for name, value in facts.items() if name not in (FORMAT, RELEASE)}
 
 

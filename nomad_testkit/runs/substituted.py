@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from pathlib import Path
 
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, os_errors_as
 from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.redaction import redact
@@ -30,12 +30,8 @@ def forget_substitutions(folder: Path) -> None:
         (folder / FILE).unlink(missing_ok=True)
 
 
-@contextmanager
-def _writing(path: Path) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise TestkitError(f"{path} cannot be written: {error.strerror}") from error
+def _writing(path: Path) -> AbstractContextManager[None]:
+    return os_errors_as(TestkitError, f"{path} cannot be written")
 
 
 def stored_substitutions(folder: Path) -> list[str]:

@@ -14,7 +14,7 @@ from nomad_testkit.runs.journal import Entry, Journal
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.resources import Inventory, Resource
 from nomad_testkit.sweep.tag_search import Clients, Scope, TagSearch, is_account_wide
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, retry_transient
+from nomad_testkit.targets.aws.errors import aws_errors_as, retry_transient
 from nomad_testkit.wait import Deadline
 
 logger = logging.getLogger(__name__)
@@ -142,14 +142,12 @@ def destroy_lost(
 
 def _look(region: str, client: Clients, journals: Mapping[str, Journal]) -> list[Resource]:
     inventory = Inventory(client, None, follow=True, of_packer=True)
-    try:
+    with aws_errors_as(TeardownError, f"{region} could not be searched for lost runs"):
         resources = retry_transient(f"a look at {region}", inventory.everything)
         known = {(resource.kind, resource.name) for resource in resources}
         for entry in _remembered(journals.values()):
             if (entry.kind, entry.name) not in known:
                 resources += inventory.named(entry.kind, entry.name, entry.id)
-    except AWS_ERRORS as error:
-        raise TeardownError(f"{region} could not be searched for lost runs: {describe_error(error)}") from error
     return resources
 
 

@@ -141,6 +141,9 @@ def _texts(node: ast.AST, *, takes_words: bool = False) -> Iterator[tuple[ast.AS
         owner = getattr(getattr(node.func, "value", None), "id", "")
         if _NOT_STORED.fullmatch(f"{owner}.{_called(node)}"):
             children = [node.func, *(one for one in node.args if isinstance(one, ast.Call))]
+        if _is_wrapper(node):
+            yield from ((part, f"{line}: {{}}") for part, line in _texts(node.args[1], takes_words=True))
+            return
         takes_words = _called(node) in _PRODUCERS
     elif not isinstance(node, _PASSING_ON):
         takes_words = isinstance(node, _RETURNING) or name.isupper()
@@ -157,8 +160,13 @@ def _outlets(file: str, tree: ast.Module) -> Iterator[ast.AST]:
             yield from (one.value for one in node.keywords if one.arg in names)
         elif has_errors and isinstance(node, ast.Raise) and node.exc:
             yield node.exc
-        elif has_errors and isinstance(node, ast.Call) and _is_error(_called(node)):
+        elif has_errors and isinstance(node, ast.Call) and (_is_error(_called(node)) or _is_wrapper(node)):
             yield node
+
+
+def _is_wrapper(call: ast.Call) -> bool:
+    """Return whether it raises an error with its second argument, a colon and a cause."""
+    return _called(call).endswith("errors_as")
 
 
 def _is_error(name: str) -> bool:

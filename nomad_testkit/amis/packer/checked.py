@@ -16,7 +16,7 @@ from nomad_testkit.amis.packer.values import Values
 from nomad_testkit.errors import DeployError
 from nomad_testkit.hcl.blocks import UNKNOWN
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error, unless_missing
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import Target, default_network
 
@@ -117,7 +117,7 @@ def group_for(build: Build, values: Values) -> Group | Refusal | None:
 def created(group: Group, name: str, tags: Mapping[str, str], target: Target) -> Iterator[str]:
     """Yield the id of a new group, and delete it; if the block fails, the teardown does. Raise DeployError."""
     ec2 = target.client("ec2")
-    try:
+    with aws_errors_as(DeployError, f"the security group {name} cannot be created"):
         made: str = ec2.create_security_group(
             GroupName=name,
             Description="For Packer, by nomad_testkit",
@@ -127,8 +127,6 @@ def created(group: Group, name: str, tags: Mapping[str, str], target: Target) ->
         ranges = [{"CidrIp": cidr} for cidr in dict.fromkeys(group.cidrs or target.inbound_cidrs)]
         rule = {"IpProtocol": "tcp", "FromPort": group.port, "ToPort": group.port, "IpRanges": ranges}
         patiently(lambda: ec2.authorize_security_group_ingress(GroupId=made, IpPermissions=[rule]))
-    except AWS_ERRORS as error:
-        raise DeployError(f"the security group {name} cannot be created: {describe_error(error)}") from error
     yield made
     try:  # now, because the run of an AMI that is kept has no teardown
         patiently(lambda: unless_missing(lambda: ec2.delete_security_group(GroupId=made)))

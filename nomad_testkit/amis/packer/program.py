@@ -18,7 +18,7 @@ from typing import Any
 
 from nomad_testkit.amis.packer.failure import provisioner_error
 from nomad_testkit.ec2.aws_variables import with_credentials
-from nomad_testkit.errors import PackerError
+from nomad_testkit.errors import PackerError, os_errors_as
 from nomad_testkit.events import Progress
 from nomad_testkit.files.orphans import terminated_if_orphaned
 from nomad_testkit.files.scratch import scratch_folder
@@ -370,7 +370,7 @@ def _run(
 ) -> _Said:
     """Run Packer until it ends; interrupt it at the deadline, and if this process is interrupted."""
     said = _Said(secrets or KnownSecrets(), made or Made())
-    try:
+    with os_errors_as(PackerError, f"{path} cannot be run"):
         process = subprocess.Popen(
             [path, *arguments[:1], "-machine-readable", *arguments[1:]],
             stdin=subprocess.DEVNULL,
@@ -381,8 +381,6 @@ def _run(
             env=dict(environment),
             start_new_session=True,  # so that Ctrl-C reaches it once, from here
         )
-    except OSError as error:
-        raise PackerError(f"{path} cannot be run: {error.strerror}") from error
     # If this process is killed, Packer still cleans up. Its outer process passes on only SIGTERM.
     with terminated_if_orphaned(process.pid), _ending(process, deadline) as late:
         assert process.stdout is not None

@@ -15,7 +15,7 @@ from nomad_testkit.baseline.views.permissions import role_facts
 from nomad_testkit.cluster.missing_rules import Party, network_acls, security_groups
 from nomad_testkit.errors import DeployError
 from nomad_testkit.runs.tags import RUN_TAG, tag_value
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, code_of
 from nomad_testkit.targets.aws.scaling_groups import find_scaling_group
 from nomad_testkit.targets.base import Target, find_instances, group_of
 
@@ -28,10 +28,8 @@ _NETWORK = (INGRESS, EGRESS, f"{INGRESS} of {BALANCERS}", f"{EGRESS} of {BALANCE
 def cloud_view(target: Target, run_id: str, roles: Mapping[str, tuple[str, ...]], general: General) -> dict[str, Group]:
     """Return the facts of each group, a bastion's too; `roles` are those of each group. Raise DeployError."""
     filters = {f"tag:{RUN_TAG}": [run_id], "instance-state-name": ["pending", "running"]}
-    try:
+    with aws_errors_as(DeployError, f"the instances of {run_id} cannot be listed"):
         instances = list(find_instances(target.client("ec2"), filters).values())
-    except AWS_ERRORS as error:
-        raise DeployError(f"the instances of {run_id} cannot be listed: {describe_error(error)}") from error
     reader = _Reader(target, instances, general)
     return {name: reader.group(name, roles.get(name, ())) for name in reader.firsts}
 

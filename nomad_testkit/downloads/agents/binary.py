@@ -11,7 +11,7 @@ from typing import Literal, get_args
 
 from nomad_testkit.downloads.architecture import elf_architecture
 from nomad_testkit.downloads.architecture import machine_architecture as machine_architecture
-from nomad_testkit.errors import AgentSourceError, TestkitError
+from nomad_testkit.errors import AgentSourceError, TestkitError, os_errors_as
 from nomad_testkit.programs import run
 
 AgentName = Literal["consul", "nomad"]
@@ -44,11 +44,8 @@ def identify(path: Path) -> Agent:
         raise AgentSourceError(
             f"{path} {'is a folder' if path.is_dir() else 'does not exist'}; expected an executable file"
         )
-    try:
-        with path.open("rb") as file:
-            header = file.read(20)
-    except OSError as error:
-        raise AgentSourceError(f"{path} cannot be read: {error.strerror}") from error
+    with os_errors_as(AgentSourceError, f"{path} cannot be read"), path.open("rb") as file:
+        header = file.read(20)
     if (found := elf_architecture(header)) != machine_architecture():
         what = f"is for architecture {found}" if found else f"is not a Linux executable, it begins with {header[:4]!r}"
         raise AgentSourceError(f"{path} {what}; expected one for {machine_architecture()}")

@@ -18,7 +18,7 @@ from nomad_testkit.downloads.agents.versions import licence, newest
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.retries import ATTEMPTS
 from nomad_testkit.downloads.sites import BUSY, mib, verify_signature
-from nomad_testkit.errors import AgentSourceError, WaitTimeout, root_cause
+from nomad_testkit.errors import AgentSourceError, WaitTimeout, errors_as, root_cause
 from nomad_testkit.events import Progress
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -156,11 +156,13 @@ def download(name: Product, version: str, sha256: str, folder: Path, progress: P
             f"{url} has the SHA-256 {digest}; expected {sha256} by its SHA256SUMS. Try again; if it is the "
             f"same, do not trust that site: name a binary of your own, or another site in ${variable}"
         )
-    try:
-        with zipfile.ZipFile(archive) as opened, opened.open(name) as source, (folder / name).open("wb") as target:
-            shutil.copyfileobj(source, target)
-    except (zipfile.BadZipFile, KeyError) as error:
-        raise AgentSourceError(f"{url} holds no {name} binary: {error}") from error
+    with (
+        errors_as(AgentSourceError, f"{url} holds no {name} binary", zipfile.BadZipFile, KeyError),
+        zipfile.ZipFile(archive) as opened,
+        opened.open(name) as source,
+        (folder / name).open("wb") as target,
+    ):
+        shutil.copyfileobj(source, target)
     archive.unlink()
     (folder / name).chmod(0o755)
     return folder / name

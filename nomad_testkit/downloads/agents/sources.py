@@ -12,7 +12,7 @@ from nomad_testkit.downloads.agents.binary import Agent, AgentName, Source, requ
 from nomad_testkit.downloads.agents.versions import known
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.errors import AgentSourceError, Requirement
+from nomad_testkit.errors import AgentSourceError, Requirement, errors_as
 from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import numbered
 from nomad_testkit.settings import Settings
@@ -184,10 +184,8 @@ def _made(
 
     def make_checked(content: Path) -> None:
         path = make(content)
-        try:
+        with errors_as(AgentSourceError, f"the {source} of {name} {version} is refused", AgentSourceError):
             sha256 = require_agent(path, name, version).sha256
-        except AgentSourceError as error:
-            raise AgentSourceError(f"the {source} of {name} {version} is refused: {error}") from error
         # Hosts compare it after their download.
         (content / "agent.json").write_text(json.dumps(numbered({"sha256": sha256})))
 

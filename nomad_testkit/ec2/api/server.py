@@ -31,7 +31,7 @@ from nomad_testkit.ec2.api.signatures import RequestSignature
 from nomad_testkit.ec2.api_failures import log_failure
 from nomad_testkit.ec2.stand_in import USER_AGENT
 from nomad_testkit.ec2.vpc.names import API_SERVICES
-from nomad_testkit.errors import Ec2Error
+from nomad_testkit.errors import Ec2Error, errors_as
 
 log = logging.getLogger(__name__)
 
@@ -250,10 +250,8 @@ class ApiServer(ThreadedWSGIServer):
         self, address: str, port: int, application: WSGIApplication, context: ssl.SSLContext | None = None
     ) -> None:
         # werkzeug exits the process if it cannot bind, so it gets a bound socket.
-        try:
+        with errors_as(Ec2Error, f"the cloud's API cannot listen on {address} port {port}", OSError):
             listener = socket.create_server((address, port), backlog=128)
-        except OSError as error:
-            raise Ec2Error(f"the cloud's API cannot listen on {address} port {port}: {error}") from error
         with listener:
             super().__init__(address, port, application, _RequestHandler, fd=listener.fileno())
         self._context = context

@@ -18,7 +18,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote, urlsplit
 
 from nomad_testkit.ec2.machines.spec import InstanceView, Tree
-from nomad_testkit.errors import Ec2Error
+from nomad_testkit.errors import Ec2Error, errors_as
 
 log = logging.getLogger(__name__)
 
@@ -105,10 +105,8 @@ class MetadataService(ThreadingHTTPServer):
     def __init__(self, lookup: Lookup, address: str, port: int = 80, *, mint: TokenMint | None = None) -> None:
         self.lookup = lookup
         self.mint = mint or TokenMint()
-        try:
+        with errors_as(Ec2Error, f"the metadata service cannot listen on {address} port {port}", OSError):
             super().__init__((address, port), _MetadataHandler)
-        except OSError as error:
-            raise Ec2Error(f"the metadata service cannot listen on {address} port {port}: {error}") from error
         threading.Thread(target=self.serve_forever, name="metadata", daemon=True).start()
 
     def handle_error(self, request: object, client_address: object) -> None:

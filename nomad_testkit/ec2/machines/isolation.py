@@ -18,7 +18,7 @@ from pathlib import Path
 from nomad_testkit.ec2.machines.devices import load_policy
 from nomad_testkit.ec2.machines.syscalls import attach_mount, clone_mount, closing_fd, map_owners, open_file_system
 from nomad_testkit.ec2.vpc.network import MOST_CLOUDS
-from nomad_testkit.errors import Ec2Error
+from nomad_testkit.errors import Ec2Error, os_errors_as
 
 IDS = 65536
 """The number of ids of a host."""
@@ -93,12 +93,12 @@ def user_namespace(base: int, *, first: int = 0) -> Iterator[int]:
 
 def mount_mapped(layer: Path, folder: Path, namespace: int) -> None:
     """Mount a layer at `folder`, with its owners mapped into a user namespace. Raises Ec2Error."""
-    try:
-        with clone_mount(layer) as mount:
-            map_owners(mount, namespace)
-            attach_mount(mount, folder)
-    except OSError as error:
-        raise Ec2Error(f"the owners of {layer} cannot be mapped into a host's user ids: {error.strerror}") from error
+    with (
+        os_errors_as(Ec2Error, f"the owners of {layer} cannot be mapped into a host's user ids"),
+        clone_mount(layer) as mount,
+    ):
+        map_owners(mount, namespace)
+        attach_mount(mount, folder)
 
 
 @contextlib.contextmanager

@@ -19,7 +19,7 @@ from nomad_testkit.ec2.machines import container_storage
 from nomad_testkit.ec2.machines.disk.importing import keep_disk, keep_expected
 from nomad_testkit.ec2.machines.disk_image import find_boot, find_root, mounted
 from nomad_testkit.ec2.machines.image_root import ImageRoot, is_plain_folder, remove_path
-from nomad_testkit.errors import PreflightError, UsageError
+from nomad_testkit.errors import PreflightError, UsageError, errors_as, os_errors_as
 from nomad_testkit.programs import complete, missing, run
 
 _QCOW2, _EXTERNAL_DATA = b"QFI\xfb", 4
@@ -222,21 +222,16 @@ def _blob(source: Path, layout: Path, digest: str) -> Path:
     if algorithm != "sha256" or not value.isalnum():
         raise UsageError(f"{source}: found the digest {digest!r}; expected one by sha256")
     path = layout / "blobs" / algorithm / value
-    try:
-        with path.open("rb") as file:
-            found = hashlib.file_digest(file, "sha256").hexdigest()
-    except OSError as error:
-        raise UsageError(f"{source} lacks the blob {digest}: {error.strerror}") from error
+    with os_errors_as(UsageError, f"{source} lacks the blob {digest}"), path.open("rb") as file:
+        found = hashlib.file_digest(file, "sha256").hexdigest()
     if found != value:
         raise UsageError(f"{source} is damaged: expected the blob {digest}, found sha256:{found}")
     return path
 
 
 def _json(source: Path, path: Path) -> dict[str, Any]:
-    try:
+    with errors_as(UsageError, f"{source} is no OCI image: {path.name} cannot be read", OSError, ValueError):
         content = json.loads(path.read_text())
-    except (OSError, ValueError) as error:
-        raise UsageError(f"{source} is no OCI image: {path.name} cannot be read: {error}") from error
     if not isinstance(content, dict):
         raise UsageError(f"{source} is no OCI image: {path.name} holds no object")
     return content

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from nomad_testkit.errors import PackerError, TestkitError, UsageError
+from nomad_testkit.errors import PackerError, TestkitError, UsageError, os_errors_as
 from nomad_testkit.events import Progress
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.output.facts import write_facts
@@ -66,10 +66,8 @@ def clear_verdict(example: ExampleRun) -> None:
 
 def _delete(files: Iterable[Path]) -> None:
     for file in files:
-        try:
+        with os_errors_as(TestkitError, f"{file} of an earlier night cannot be deleted"):
             file.unlink(missing_ok=True)
-        except OSError as error:
-            raise TestkitError(f"{file} of an earlier night cannot be deleted: {error.strerror}") from error
 
 
 def write_so_far(night: Night) -> None:

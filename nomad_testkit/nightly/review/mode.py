@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.bundled_suites import ROLLOUT, UPGRADE
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import TestkitError, UsageError, errors_as
 from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Review
@@ -202,12 +202,8 @@ class ReviewMode(Mode):
                 if ami.ami_id not in needed:
                     self.store.amis.delete(ami)
 
-    @contextmanager
-    def _reading(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            raise TestkitError(f"the working tree cannot be compared with {self._base}: {error}") from error
+    def _reading(self) -> AbstractContextManager[None]:
+        return errors_as(TestkitError, f"the working tree cannot be compared with {self._base}", OSError)
 
 
 def _configuration_in(top: Path, inputs: Inputs) -> Path | None:

@@ -9,13 +9,13 @@ import glob
 import json
 import re
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, errors_as
 from nomad_testkit.files.formats import numbered, read_stored
 from nomad_testkit.files.git import check_out, repository_of
 from nomad_testkit.files.git.secret_files import list_decrypted
@@ -187,9 +187,5 @@ class Configurations:
         """Delete the copy that one night has made."""
         shutil.rmtree(self.folder / stored.relative_to(self.folder).parts[0], ignore_errors=True)
 
-    @contextmanager
-    def _writing(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            raise TestkitError(f"the night's configuration cannot be stored in {self.folder}: {error}") from error
+    def _writing(self) -> AbstractContextManager[None]:
+        return errors_as(TestkitError, f"the night's configuration cannot be stored in {self.folder}", OSError)

@@ -10,7 +10,7 @@ from pathlib import Path
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis
 from nomad_testkit.baseline.record import Record, read_file, read_record, write_record
 from nomad_testkit.baseline.wording import checksum
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import TestkitError, os_errors_as
 from nomad_testkit.events import Progress
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import private_folder
@@ -107,13 +107,11 @@ class Store:
     def locked(self, on_wait: Progress, *, only_reads: bool = False) -> Iterator[None]:
         """Wait until no other night or review of this name runs on this machine."""
         lock = FileLock(state_path() / "nights" / f"{self._key}.lock")
-        try:
+        with os_errors_as(TestkitError, f"{lock.path} cannot be locked"):
             private_folder(lock.path.parent)
             if not lock.try_acquire(shared=only_reads):
                 on_wait(f"another night of {self.name!r} is running; waiting for it to finish")
                 lock.acquire(f"the other night of {self.name!r}", shared=only_reads)
-        except OSError as error:
-            raise TestkitError(f"{lock.path} cannot be locked: {error.strerror}") from error
         try:
             yield
         finally:

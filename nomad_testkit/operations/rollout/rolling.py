@@ -29,7 +29,7 @@ from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specification
 from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.capacity import require_unweighted
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, as_probe, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, as_probe, aws_errors_as, describe_error
 from nomad_testkit.targets.aws.scaling_groups import launch_settings, scaling_groups, template_of
 from nomad_testkit.targets.base import as_target, find_image, group_of
 from nomad_testkit.wait import Deadline, wait_until
@@ -71,14 +71,12 @@ def roll(
     drain, within = boolean("drain", drain), number("within", within, least=1, unit="s")
     replacer = Replacer(cluster, drain, within, between or _ignore)
     cluster.needs("ec2")
-    try:
+    with aws_errors_as(DeployError, "nothing was replaced"):
         image = require_image(cluster.target, ami)
         cluster.refresh()
         names = [name for name in _chosen(cluster, groups) if _outdated(cluster, [name], ami)]
         scaling = _scaling_groups(cluster, names)
         data = {name: _new_data(cluster, name, scaling[name], image) for name in names}
-    except AWS_ERRORS as error:
-        raise DeployError(f"nothing was replaced: {describe_error(error)}") from error
     _require_rollable(cluster, names)
     cluster.require(*server_checks(cluster), HostsJoined(tuple(cluster.hosts)), within=within)
     replaced: list[Host] = []

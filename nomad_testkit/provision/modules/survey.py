@@ -13,7 +13,7 @@ from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.examples.tables import example_error
 from nomad_testkit.provision.modules.auto_scaling_group import Placement
 from nomad_testkit.targets import is_own_image, remedy_for_ami
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error, unless_missing
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, code_of, unless_missing
 from nomad_testkit.targets.base import Target, find_image, find_zones, one_subnet_per_zone, subnet_of
 from nomad_testkit.targets.network import Network
 
@@ -23,12 +23,8 @@ def survey(example: Example, target: Target) -> dict[str, Placement]:
 
     Raise ExampleError with the input, what was found and what was expected, and DeployError if the target's API fails.
     """
-    try:
+    with aws_errors_as(DeployError, f"{target.name} could not check the inputs of {example.name}"):
         return _Survey(example, target).placements()
-    except AWS_ERRORS as error:
-        raise DeployError(
-            f"{target.name} could not check the inputs of {example.name}: {describe_error(error)}"
-        ) from error
 
 
 def _chosen_image(example: Example, target: Target) -> str:

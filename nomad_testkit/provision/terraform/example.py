@@ -12,7 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, ClassVar, Self
 
-from nomad_testkit.errors import ExampleError, SettingsError
+from nomad_testkit.errors import ExampleError, SettingsError, errors_as
 from nomad_testkit.examples.example import Example, Group
 from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts, Roles
@@ -107,10 +107,8 @@ class TerraformExample(Example):
     def with_settings(self, settings: Settings) -> Self:
         """Return the example with the var files, sizes and variables of the settings. Raise SettingsError."""
         if settings.var_file and settings.var_file != self.configuration.var_files:
-            try:
+            with errors_as(SettingsError, settings.source("var_file"), ExampleError):
                 example = self.of(self.folder, settings.var_file).replace(**self.given)
-            except ExampleError as error:
-                raise SettingsError(f"{settings.source('var_file')}: {error}") from error
             return example.with_settings(settings)
         named = self.configuration.variables.get("ami_id")
         if not (named and named.primitive):  # the deployment finds the variables of other names that take an AMI

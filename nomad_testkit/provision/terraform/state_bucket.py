@@ -23,7 +23,7 @@ from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, code_of, describe_error
 from nomad_testkit.targets.base import Target, is_real_account
 from nomad_testkit.wait import repeating
 
@@ -148,10 +148,8 @@ def delete_state(run: Run, target: Target) -> list[str]:
     """Delete the bucket of a run whose state is empty, and return its description. Raise TeardownError."""
     if not (mark := run.folder / FOLDER / _MARK).exists():
         return []
-    try:
+    with aws_errors_as(TeardownError, f"the bucket with the state of {run.run_id} is left"):
         gone = _delete(_Bucket.of(target.client, run.run_id))
-    except AWS_ERRORS as error:
-        raise TeardownError(f"the bucket with the state of {run.run_id} is left: {describe_error(error)}") from error
     mark.unlink()
     return gone
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.errors import ExampleError, TeardownError, TerraformError, TestkitError
+from nomad_testkit.errors import ExampleError, TeardownError, TerraformError, TestkitError, errors_as
 from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import numbered, read_facts
 from nomad_testkit.files.locks import FileLock
@@ -110,10 +110,8 @@ class Workspace:
         folder.mkdir(mode=0o700)
         # As deep as the configuration's relative paths lead up, so that what it writes stays in the run's folder.
         copy = folder / _SOURCE / top.relative_to(reach(configuration.folder))
-        try:
+        with errors_as(ExampleError, f"{top} cannot be copied to {copy}", shutil.Error, OSError):
             shutil.copytree(top, copy, ignore=_left_out)
-        except (shutil.Error, OSError) as error:
-            raise ExampleError(f"{top} cannot be copied to {copy}: {error}") from error
         copy.chmod(0o700)
         directory = copy / configuration.folder.resolve().relative_to(top)
         declared = configuration.variables

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import TypeVar
 
 from botocore.exceptions import BotoCoreError, ClientError, HTTPClientError
 from botocore.parsers import ResponseParserError
 
+from nomad_testkit.errors import errors_as
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -63,6 +65,11 @@ def describe_error(error: Exception) -> str:
         answer = error.response.get("Error", {})
         return redact(f"{answer.get('Code', 'unknown')}: {answer.get('Message', '(no message)')}")
     return redact(f"{type(error).__name__}: {error}")
+
+
+def aws_errors_as(kind: type[Exception], what: str) -> AbstractContextManager[None]:
+    """Like `errors_as`, for boto3's errors."""
+    return errors_as(kind, what, *AWS_ERRORS, describe=describe_error)
 
 
 def is_not_found(error: Exception) -> bool:

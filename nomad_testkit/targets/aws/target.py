@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from nomad_testkit.errors import DeployError, PreflightError, Requirement, TestkitError, UsageError
 from nomad_testkit.targets.aws import cost, permissions, quotas
 from nomad_testkit.targets.aws.account import AwsSession, Identity
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as
 from nomad_testkit.targets.aws.network import chosen_network, describe_network, source_blocks
 from nomad_testkit.targets.base import LaunchRequest, OnEc2, find_image, find_zones
 from nomad_testkit.targets.network import Network, Subnet
@@ -79,12 +79,8 @@ class AwsTarget(OnEc2):
         identity = session.identity()
         refuse_another_account(identity, settings)
         target = cls(session, _choices(settings, session, identity))
-        try:
+        with aws_errors_as(DeployError, f"account {identity.account} could not be checked in {session.region}"):
             target._look(identity, progress, settings)
-        except AWS_ERRORS as error:
-            raise DeployError(
-                f"account {identity.account} could not be checked in {session.region}: {describe_error(error)}"
-            ) from error
         yield target
 
     @classmethod

@@ -17,7 +17,7 @@ from urllib.parse import unquote, urlsplit
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.clients.transport import UNIX
 from nomad_testkit.ec2.upstream_proxy import proxy_variable
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, os_errors_as
 from nomad_testkit.redaction import remember
 
 _TRUE = ("1", "t", "true")
@@ -150,12 +150,10 @@ def _login(agent: AgentName, environ: Mapping[str, str]) -> tuple[str, str] | No
 
 
 def _readable(variable: str, path: str) -> Path:
-    try:
+    with os_errors_as(SettingsError, f"{variable}: expected a file that can be read, found {path}"):
         place = Path(path)
         if not place.is_dir():
             place.open("rb").close()
-    except OSError as error:
-        raise SettingsError(f"{variable}: expected a file that can be read, found {path}: {error.strerror}") from error
     return place
 
 

@@ -21,7 +21,7 @@ from nomad_testkit.downloads.source_images.catalogue import release_at
 from nomad_testkit.ec2 import image_updates
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
-from nomad_testkit.errors import ImageError, TestkitError, UsageError
+from nomad_testkit.errors import ImageError, TestkitError, UsageError, errors_as, os_errors_as
 from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import replace_private
@@ -157,10 +157,8 @@ def unpack_and_store(source: Path, image: ImportedImage, progress: Progress) -> 
     """
     with new_folder() as folder:
         progress(f"unpacking {source}")
-        try:
+        with os_errors_as(ImageError, f"{source} cannot be unpacked in {images_path()}"):
             architecture = unpack_root(source, folder / ROOT)
-        except OSError as error:
-            raise ImageError(f"{source} cannot be unpacked in {images_path()}: {error.strerror or error}") from error
         image = replace(image, ami_id=new_ami_id(), architecture=architecture)
         store(image, folder, progress)
         progress(f"imported {image.name} as {image.ami_id}")
@@ -208,10 +206,8 @@ def tag_image(ami_id: str, tags: Sequence[Mapping[str, str]]) -> None:
     image = _read(images_path() / ami_id)
     by_key = {tag["Key"]: tag for tag in (*image.attributes.get("Tags", ()), *tags)}
     tagged = replace(image, attributes={**image.attributes, "Tags": list(by_key.values())})
-    try:
+    with errors_as(ImageError, f"{ami_id} cannot be tagged", OSError):
         replace_private(image.folder / _FACTS, json.dumps(numbered(asdict(tagged))))
-    except OSError as error:
-        raise ImageError(f"{ami_id} cannot be tagged: {error}") from error
 
 
 def delete_image(image: ImportedImage) -> bool:
@@ -219,11 +215,9 @@ def delete_image(image: ImportedImage) -> bool:
 
     As on AWS, its instances run on. Return whether its files are gone; if not, `purge_deleted` removes them later.
     """
-    try:
+    with errors_as(ImageError, f"{image.ami_id} cannot be deleted", OSError):
         (image.folder / _DELETED).touch()
         return _purge(image.folder)
-    except OSError as error:
-        raise ImageError(f"{image.ami_id} cannot be deleted: {error}") from error
 
 
 def purge_deleted() -> None:

@@ -16,7 +16,7 @@ from nomad_testkit.ec2.registry.skopeo import STDIN, Skopeo
 from nomad_testkit.ec2.registry.store import LOADED, PORT, PROGRAMS
 from nomad_testkit.ec2.vpc.names import is_api_name
 from nomad_testkit.ec2.vpc.network import API_ADDRESS
-from nomad_testkit.errors import ImageError, Lacking, TestkitError, UsageError
+from nomad_testkit.errors import ImageError, Lacking, TestkitError, UsageError, errors_as
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.embedded.image_archives import archived_images, opened
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -86,10 +86,8 @@ class Registry:
         with opened(path, images) as file:
             for image, source in copies.items():
                 self._progress(f"loading {image} from {path}")
-                try:
+                with errors_as(ImageError, f"{path}: {image} could not be loaded", ImageError):
                     self._skopeo.copy(source, image, LOADED, file=file)
-                except ImageError as error:
-                    raise ImageError(f"{path}: {image} could not be loaded: {error}") from error
                 self._publish(image)
         return list(map(str, copies))
 

@@ -16,7 +16,7 @@ from nomad_testkit.downloads.source_images import PROGRAMS
 from nomad_testkit.downloads.source_images.catalogue import Release, Wanted
 from nomad_testkit.downloads.source_images.published import Build, SourceRefused, downloaded, published, verified
 from nomad_testkit.downloads.source_images.transfer import Site, SourceUnavailable
-from nomad_testkit.errors import PreflightError, TestkitError, UsageError
+from nomad_testkit.errors import PreflightError, TestkitError, UsageError, errors_as
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.settings import NO_DOWNLOADS
 from nomad_testkit.settings.source_lines import KEY, SourceLine
@@ -111,18 +111,18 @@ def _current(wanted: Wanted, mirror: str | None, progress: Progress) -> Imported
     build = published(release, wanted.serial, mirror)
     if not wanted.name_of(build.serial):
         raise SourceUnavailable(f"the lookup does not match the latest build of {release.title}, {build.serial}")
-    try:
-        with _download_folder(release.system, release.title, progress) as folder:
-            builds = stored(release)
-            if same := next((image for image in builds if image.build["checksum"] == build.checksum), None):
-                return same
-            count = max((image.build["downloaded"] for image in builds), default=0) + 1
-            image = _import(build, folder, {"pinned": bool(wanted.serial), "downloaded": count}, progress)
-            for old in [one for one in builds if not one.build["pinned"]][: 1 - _KEPT]:
-                imported.delete_image(old)
-            return image
-    except (OSError, UsageError, PreflightError) as error:
-        raise SourceUnavailable(f"{build.url} cannot be imported: {error}") from error
+    with (
+        errors_as(SourceUnavailable, f"{build.url} cannot be imported", OSError, UsageError, PreflightError),
+        _download_folder(release.system, release.title, progress) as folder,
+    ):
+        builds = stored(release)
+        if same := next((image for image in builds if image.build["checksum"] == build.checksum), None):
+            return same
+        count = max((image.build["downloaded"] for image in builds), default=0) + 1
+        image = _import(build, folder, {"pinned": bool(wanted.serial), "downloaded": count}, progress)
+        for old in [one for one in builds if not one.build["pinned"]][: 1 - _KEPT]:
+            imported.delete_image(old)
+        return image
 
 
 def _import(build: Build, folder: Path, facts: dict[str, object], progress: Progress) -> ImportedImage:
@@ -136,10 +136,8 @@ def _import(build: Build, folder: Path, facts: dict[str, object], progress: Prog
 
 
 def _install_programs(title: str) -> None:
-    try:
+    with errors_as(SourceUnavailable, f"the programs that import {title} cannot be installed", TestkitError):
         setup.install_programs(*PROGRAMS)
-    except TestkitError as error:
-        raise SourceUnavailable(f"the programs that import {title} cannot be installed: {error}") from error
 
 
 @contextmanager

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from nomad_testkit.errors import ExampleError, SettingsError
+from nomad_testkit.errors import ExampleError, SettingsError, errors_as
 from nomad_testkit.provision.terraform.account.remote_states import label_of, remote_states
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -57,7 +57,7 @@ def _read_by(root: Module, settings: Settings) -> list[RootLine]:
 
 def _read(line: RootLine, settings: Settings) -> Values:
     source = settings.source("remote_states")
-    try:
+    with errors_as(SettingsError, source, ExampleError, OSError):
         if not source_files(line.directory):
             raise SettingsError(f"{source}: found no *.tf in {line.directory}; expected the root module of that state")
         own = settings_of_line(settings, line)
@@ -65,5 +65,3 @@ def _read(line: RootLine, settings: Settings) -> Values:
         ami = own.ami if uses(root, IMAGE) else None
         own = replace(own, ami=ami, amis={}, setup=None, apply_first=(), servers=None, clients=None)
         return Values(TerraformExample.of(line.directory).with_settings(own), root, own, embedded=True)
-    except (ExampleError, OSError) as error:
-        raise SettingsError(f"{source}: {error}") from error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from nomad_testkit.errors import ExampleError, SettingsError
+from nomad_testkit.errors import ExampleError, SettingsError, errors_as
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.variables.values import Values
@@ -19,7 +19,7 @@ def read_setup(example: TerraformExample, settings: Settings) -> Values | None:
         settings.source("setup"),
         "a directory of *.tf with the resources that the infrastructure looks up",
     )
-    try:
+    with errors_as(SettingsError, source, ExampleError, OSError):
         if not folder.is_dir():
             raise SettingsError(f"{source}: found {folder}, which does not exist; expected {expected}")
         if not source_files(folder):
@@ -30,8 +30,6 @@ def read_setup(example: TerraformExample, settings: Settings) -> Values | None:
                 "first, use --nomad-apply-first ADDRESS"
             )
         setup, root = TerraformExample.of(folder.absolute()), Module.read(folder)
-    except (ExampleError, OSError) as error:
-        raise SettingsError(f"{source}: {error}") from error
     used = {name for module in root.walk() for name in module.provider_names()}
     versions = {name: version for name, version in settings.provider_version.items() if name in used}
     own = replace(settings, setup=None, apply_first=(), ami=None, var={}, var_file=(), provider_version=versions)

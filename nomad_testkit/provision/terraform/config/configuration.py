@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import ExampleError
+from nomad_testkit.errors import ExampleError, errors_as
 from nomad_testkit.examples.tables import example_error, toml_type
 from nomad_testkit.examples.variables import TYPES, Variable
 from nomad_testkit.hcl.nested import scalar_texts
@@ -253,10 +253,8 @@ def _places(folder: Path) -> Iterator[tuple[Path, bool]]:
 
 
 def _text(file: Path) -> str:
-    try:
+    with errors_as(ExampleError, f"{file} cannot be read", OSError, UnicodeDecodeError):
         return file.read_text(encoding="utf-8-sig")
-    except (OSError, UnicodeDecodeError) as error:
-        raise ExampleError(f"{file} cannot be read: {error}") from error
 
 
 def _declared(one: Declaration) -> Declared:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean
+from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean, errors_as
 from nomad_testkit.examples.example import Example
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import unquoted
@@ -60,15 +60,11 @@ def preflight(example: Example, settings: Settings) -> None:
         root = Module.read(example.folder, workspace=settings.workspace)
         refuse(Values(example, root, settings, embedded), settings.region if known else None)
         if embedded and (setup := read_setup(example, settings)):
-            try:
+            with errors_as(SettingsError, settings.source("setup"), ExampleError):
                 refuse(setup, settings.region, remedy=_OF_SETUP)
-            except ExampleError as error:
-                raise SettingsError(f"{settings.source('setup')}: {error}") from error
         for lower in lower_roots(example, settings) if embedded else ():
-            try:
+            with errors_as(SettingsError, settings.source("remote_states"), ExampleError):
                 refuse(lower.values, settings.region, remedy=_OF_LOWER_ROOT)
-            except ExampleError as error:
-                raise SettingsError(f"{settings.source('remote_states')}: {error}") from error
     elif settings.var_file:
         raise SettingsError(
             f"{settings.source('var_file')}: found {example.file}; expected a Terraform configuration for a tfvars "

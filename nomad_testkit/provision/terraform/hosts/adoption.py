@@ -13,7 +13,15 @@ from nomad_testkit.provision.terraform.hosts.groups import Group, groups_in
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_list
 from nomad_testkit.targets.aws.capacity import capacity_of
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, CHANGING, code_of, describe_error, is_not_found, probe_aws
+from nomad_testkit.targets.aws.errors import (
+    AWS_ERRORS,
+    CHANGING,
+    aws_errors_as,
+    code_of,
+    describe_error,
+    is_not_found,
+    probe_aws,
+)
 from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups, find_scaling_group
 from nomad_testkit.targets.base import Target, find_instances, group_of
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
@@ -53,7 +61,7 @@ def find_groups(example: TerraformExample, state: State) -> list[Group]:
 def refuse_older(groups: Iterable[Group], state: State, target: Target, since: datetime) -> None:
     """Raise DeployError if outputs name hosts that existed before the apply: the teardown would destroy them."""
     own = {resource.values.get("name") for resource in state.of_type("aws_autoscaling_group")}
-    try:
+    with aws_errors_as(DeployError, "the hosts that the outputs name could not be found"):
         for group in groups:
             if group.tag:
                 found = _bearers(target.client("ec2"), *group.tag)
@@ -67,8 +75,6 @@ def refuse_older(groups: Iterable[Group], state: State, target: Target, since: d
                     f"the outputs of the group {group.name} lead to {what}, which is older than this run; expected "
                     "hosts that the configuration creates. For an existing cluster, use `nomad-testkit connect`"
                 )
-    except AWS_ERRORS as error:
-        raise DeployError(f"the hosts that the outputs name could not be found: {describe_error(error)}") from error
 
 
 def adopt(
