@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, NothingLookedAt, TestkitError, UsageError
@@ -81,6 +81,26 @@ class ProvedJobs:
                     error.add_note(f"then a job could not be stopped: {second}")
                 raise
             self.stop()
+
+    @contextmanager
+    def proving(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]) -> Iterator[Callable[[], Self]]:
+        """Run the jobs for a block, and prove them in the background. Call the yielded function before the change.
+
+        `present` are jobs of GET /v1/jobs to judge as well.
+        """
+        __tracebackhide__ = True
+        with self.running(files, present), ThreadPoolExecutor(1, thread_name_prefix="nomad-testkit-jobs") as thread:
+
+            def await_proof() -> Self:
+                proof.result()
+                self.make_room()
+                return self
+
+            try:
+                proof = thread.submit(self.prove_first)
+                yield await_proof
+            finally:
+                self._cancelled.set()  # the jobs that it is still watching get no verdict
 
     # -- before the change
 
@@ -180,10 +200,6 @@ class ProvedJobs:
             row.before = Outcome(NOT_JUDGED, f"{' and '.join(excuses)}, {seen}")
         elif state == NOT_JUDGED and self._cluster.has("dedicated") and (remedy := self._data.remedy(spec, seen)):
             row.notes.insert(0, remedy)
-
-    def cancel(self) -> None:
-        """End a proof in another thread, without a verdict on the jobs that it is still watching."""
-        self._cancelled.set()
 
     def _proved(self, rows: Sequence[Row]) -> Iterator[tuple[Row, Outcome]]:
         proofs = []
@@ -367,47 +383,16 @@ def surviving(
     change: str,
     files: Sequence[JobFile],
     *,
-    present: Iterable[Mapping[str, Any]] = (),
     settle: float = SETTLE,
     within: float = STARTS,
     options: JobOptions = _DEFAULTS,
 ) -> Iterator[ProvedJobs]:
     """Run and prove jobs before a block that changes the cluster, and then calls `verify`.
 
-    `change` names it, such as ``reboot``. `present` are jobs of GET /v1/jobs to judge as well. Times are in seconds.
+    `change` names it, such as ``reboot``. Times are in seconds.
     """
     __tracebackhide__ = True
-    with ProvedJobs(cluster, change, settle, within, options).running(files, present) as proved:
+    with ProvedJobs(cluster, change, settle, within, options).running(files) as proved:
         proved.prove_first()
         proved.make_room()
         yield proved
-
-
-@contextmanager
-def proving(
-    cluster: Cluster,
-    change: str,
-    files: Sequence[JobFile],
-    *,
-    present: Iterable[Mapping[str, Any]] = (),
-    settle: float = SETTLE,
-    within: float = STARTS,
-    options: JobOptions = _DEFAULTS,
-) -> Iterator[Callable[[], ProvedJobs]]:
-    """Like `surviving`, but prove the jobs in the background. Call the yielded function before changing the cluster."""
-    __tracebackhide__ = True
-    with (
-        ProvedJobs(cluster, change, settle, within, options).running(files, present) as proved,
-        ThreadPoolExecutor(1, thread_name_prefix="nomad-testkit-jobs") as thread,
-    ):
-
-        def await_proof() -> ProvedJobs:
-            proof.result()
-            proved.make_room()
-            return proved
-
-        try:
-            proof = thread.submit(proved.prove_first)
-            yield await_proof
-        finally:
-            proved.cancel()

@@ -44,7 +44,7 @@ from nomad_testkit.scenarios.jobs.options import JobOptions, given_options
 from nomad_testkit.scenarios.jobs.proof import SETTLE
 from nomad_testkit.scenarios.jobs.sources import JobFile, read_jobs
 from nomad_testkit.scenarios.jobs.submission import present_jobs
-from nomad_testkit.scenarios.jobs.verdicts import ROLLOUT, proving
+from nomad_testkit.scenarios.jobs.verdicts import ROLLOUT, ProvedJobs
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -501,9 +501,7 @@ def prepared_rehearsal(
             service = sample = stack.enter_context(sample_service(cluster, count=max(2, len(cluster.nomad_clients))))
         if cluster.has("nomad"):  # the workload's variable is encrypted anew with each write
             once_started(lambda: cluster.nomad.put_variable(_CANARY, {"written": "before the rollout"}))
-        await_proof = stack.enter_context(
-            proving(cluster, ROLLOUT, files, present=present, settle=settle, within=within, options=options)
-        )
+        await_proof = stack.enter_context(ProvedJobs(cluster, ROLLOUT, settle, within, options).proving(files, present))
         observer = _observing(cluster)
         judges: list[Callable[[], object]] = []
         before: Baseline | None = None
