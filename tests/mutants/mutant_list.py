@@ -195,12 +195,10 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
             "deploy_leaks::test_finds_by_tag_in_every_region_and_destroys_that_alone "
             "deploy_leaks::test_a_run_is_as_old_as_the_first_of_what_is_left "
             "deploy_leaks::test_a_security_group_alone_is_as_old_as_the_day_in_the_runs_id "
-            "deploy_leaks::test_a_run_in_use_is_spared "
             "deploy_leaks::test_a_run_lives_until_the_last_time_that_its_tags_tell "
             "deploy_leaks::test_a_tag_that_names_no_run_is_left_alone"
         ),
     ): [
-        ("find_lost", "resource.run_id not in spared and", ""),
         ("find_lost", "_RUN_ID.fullmatch", "_RUN_ID.match"),
         ("find_lost", "expires = max(", "expires = min("),
         ("_end_of_day", "+ timedelta(days=1)", ""),
@@ -388,7 +386,12 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ],
     ("baseline/views/permissions.py", "cloud_grants"): [
         ("_by_requests", "bool(items)", "bool(lost)"),
-        ("_requests", "in _contexts(statement)", "in ()", "rules find the same losses; tests/releases pins the words"),
+        (
+            "_requests",
+            "in _contexts(statement, address_in)",
+            "in ()",
+            "rules find the same losses; tests/releases pins the words",
+        ),
         ("compare_roles", "{**old, **of_aws}", "old"),
         ("_name_at_aws", '":iam::aws:policy/" in arn', "arn"),
     ],
