@@ -6,13 +6,12 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import asdict
 
-from testinfra.host import Host
-
 from nomad_testkit.baseline.record import AT_TIMES, CANNOT_RUN, RUNS_ON, SUCCEEDS, Facts
 from nomad_testkit.baseline.wording import general, safe_key
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host, unit_properties
 from nomad_testkit.errors import HostError, WaitTimeout
-from nomad_testkit.files.scripts import parse_properties, script
+from nomad_testkit.files.scripts import script
 from nomad_testkit.results.values import places_of, roles_or_name
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -46,8 +45,8 @@ def _run(host: Host, service: str) -> str:
     unit = shlex.quote(service)
 
     def probe() -> Ok[str] | Pending:
-        shown = host.run(f"systemctl show -p Job,SubState,Result,ExecMainStatus,ConditionResult -- {unit}").stdout
-        ending = how_it_ended(parse_properties(shown))
+        shown = unit_properties(host, service, "Job", "SubState", "Result", "ExecMainStatus", "ConditionResult")
+        ending = how_it_ended(shown)
         return Pending(ending) if ending == RUNS_ON else Ok(ending)
 
     try:

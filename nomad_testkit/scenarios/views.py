@@ -8,8 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 
-from testinfra.host import Host
-
 from nomad_testkit.baseline.look import general_for
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, FILES, Group, Record
 from nomad_testkit.baseline.views.cloud import cloud_view
@@ -17,6 +15,7 @@ from nomad_testkit.baseline.views.comparison import LEAKS
 from nomad_testkit.baseline.views.files import OTHER_FILES, PROGRAMS, SETTINGS, WRITERS, files_of, script
 from nomad_testkit.baseline.wording import without_run_id
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import HostError, NeedsAccess, headline
 from nomad_testkit.files.scripts import sections
 from nomad_testkit.provision.terraform.rendered.deployment import Rendered, rendered

@@ -42,6 +42,7 @@ RETIRED: dict[str, tuple[int, str]] = {
     "the signature of {} is refused: {}; {}": (1, "`verify_signature` gives the same message"),
     "ADDRESS={} PORT={}": (1, "`with_variables` sets the same variables"),
     "host volume": (1, "it was a comparison of kinds"),
+    "systemctl show -p Job,SubState,Result,ExecMainStatus,ConditionResult -- {}": (1, "`unit_properties` runs it"),
     "{} MiB": (1, "`mib` gives the same text"),
     "{}s": (1, "a capacity timeout was printed only to be parsed again"),
     "module {} has no attribute {}": (1, "Python gives the same message"),

@@ -10,13 +10,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from testinfra.host import Host
-
 from nomad_testkit.baseline.comparison import compare_views
 from nomad_testkit.baseline.host_news import may_lose_grant, plan_reaches_hosts
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.baseline.wording import general
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import CheckFailed, TerraformError, full_message, headline
 from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
