@@ -9,7 +9,7 @@ from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.merging import UNIT_FAILURE
 from nomad_testkit.baseline.record import ERRORS, TASK, TASK_STARTS, UNITS, kind_of
 from nomad_testkit.checks.host_state import has_booted
-from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host import Host, unit_properties
 from nomad_testkit.errors import HostError, NeedsAccess
 
 _UNIT_NAME = re.compile(r"[\w@:.-]+")
@@ -34,4 +34,4 @@ def is_final(loss: Difference, hosts: Sequence[Host]) -> bool:
 
 
 def _has_no_unit(host: Host, name: str) -> bool:
-    return host.run(f"systemctl show -p LoadState -- {name}", sudo=True).stdout.strip() == "LoadState=not-found"
+    return unit_properties(host, name, "LoadState", sudo=True).get("LoadState") == "not-found"

@@ -14,10 +14,9 @@ from nomad_testkit.agents.inventory import facts_of
 from nomad_testkit.checks import agent_token
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.container_units import excuse, is_container, needs_a_machine
-from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host import Host, properties_of_units
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.files.scripts import parse_properties
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 _IDENTITY = ("datacenter", "region", "server", "client", "node_id", "node_name", "address", "data_dir", "version")
 _FINGERPRINTS = {"consul.version": "Consul", "vault.version": "Vault"}
 _PLACEMENT = {"NodeClass": "class", "NodePool": "pool"}
-_UNITS = "systemctl show '*.service' '*.timer' -p Id,ActiveState,SubState,Type,Transient,TriggeredBy"
+_UNIT_PROPERTIES = ("Id", "ActiveState", "SubState", "Type", "Transient", "TriggeredBy")
 _ON_DEMAND = re.compile(r"(user|user-runtime-dir|(serial-|container-)?getty|sshd?)@|systemd-")
 _ACCEPTED = "an agent token that Consul accepts"
 
@@ -48,8 +47,7 @@ def identity(host: Host, agent: AgentName) -> dict[str, Any]:
 def units(host: Host) -> dict[str, Unit]:
     """Return a host's loaded services and timers, without those that a container cannot run. Raises HostError."""
     found = {}
-    for paragraph in host.run(_UNITS, sudo=True).stdout.strip().split("\n\n"):
-        unit = parse_properties(paragraph)
+    for unit in properties_of_units(host, ["*.service", "*.timer"], *_UNIT_PROPERTIES, sudo=True):
         lasting = unit["Id"].endswith(".timer") or (
             unit["SubState"] == "running" and unit.get("Type") not in ("oneshot", "dbus")
         )

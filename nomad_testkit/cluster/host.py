@@ -329,7 +329,17 @@ class Host(OldHost):
 
 def unit_properties(host: Host, unit: str, *names: str, sudo: bool = False) -> dict[str, str]:
     """Query systemd for some properties of a unit; an old systemd omits those that it lacks. Raises HostError."""
-    return parse_properties(host.run(f"systemctl show -p {','.join(names)} {shlex.quote(unit)}", sudo=sudo).stdout)
+    return parse_properties(_show(host, [unit], names, sudo=sudo))
+
+
+def properties_of_units(host: Host, units: Iterable[str], *names: str, sudo: bool = False) -> list[dict[str, str]]:
+    """Like `unit_properties`, for several units or patterns in their order, with a single command."""
+    paragraphs = _show(host, units, names, sudo=sudo).strip().split("\n\n")
+    return [parse_properties(paragraph) for paragraph in paragraphs]
+
+
+def _show(host: Host, units: Iterable[str], names: Iterable[str], *, sudo: bool) -> str:
+    return host.run(f"systemctl show -p {','.join(names)} -- {shlex.join(units)}", sudo=sudo).stdout
 
 
 def _unit_state(unit: str, shown: str, uptime: str) -> UnitState:

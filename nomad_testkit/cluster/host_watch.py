@@ -15,7 +15,7 @@ from contextlib import suppress
 from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster import node_ids
 from nomad_testkit.cluster.agent_failure import AgentFailure, indented
-from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host import Host, properties_of_units
 from nomad_testkit.errors import Cause, HostError, TestkitError, stable
 from nomad_testkit.files.scripts import script, with_functions, with_variables
 from nomad_testkit.redaction import redact
@@ -52,6 +52,7 @@ _OF_CLOUD_INIT = (
 _IN_TROUBLE = (
     f"systemctl list-units --no-legend --state=failed,auto-restart {USER_DATA_UNIT} '*consul*' '*nomad*' | grep -q ."
 )
+_STARTED = "InactiveExitTimestampMonotonic"
 _POLL_TIMEOUT = 60.0
 _SSH_INTERVAL = 2.0
 _LOGIN_TRY = 0.3
@@ -208,18 +209,15 @@ def agent_units(host: Host) -> dict[str, str]:
 def is_configured(host: Host) -> bool:
     """Return whether no agent still runs as the image started it, before the user data. Never raises."""
     try:
-        units = shlex.join([USER_DATA_UNIT, *host.units(*AGENTS)])
-        shown = host.run(f"systemctl show -p ActiveState,InactiveExitTimestampMonotonic {units}", sudo=True).stdout
+        units = [USER_DATA_UNIT, *host.units(*AGENTS)]
+        user_data, *agents = properties_of_units(host, units, "ActiveState", _STARTED, sudo=True)
     except HostError:
         return False
-    states = re.findall(r"ActiveState=(\S+)", shown)
-    starts = [int(start) for start in re.findall(r"Monotonic=(\d+)", shown)]
-    if not states or states[0] in ("active", "failed"):
-        return bool(states)
-    running = [
-        start for state, start in zip(states[1:], starts[1:], strict=False) if state not in ("inactive", "failed")
-    ]
-    return starts[0] > 0 and all(start > starts[0] for start in running)
+    if user_data.get("ActiveState") in ("active", "failed"):
+        return True
+    began = int(user_data.get(_STARTED, 0))
+    running = [agent for agent in agents if agent["ActiveState"] not in ("inactive", "failed")]
+    return began > 0 and all(int(agent[_STARTED]) > began for agent in running)
 
 
 def _not_let_in(host: Host) -> Broken:

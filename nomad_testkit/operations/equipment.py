@@ -6,12 +6,12 @@ import logging
 import shlex
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.host import Host, unit_properties
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import CommandFailed, TestkitError
 from nomad_testkit.faults.agent_config import add_config, config_files, remove_config
 from nomad_testkit.faults.repairs import Repairs, describe_failure
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
@@ -143,8 +143,10 @@ class _Equipper:
         files = {host.instance_id: (unit, path)}
         self._repairs.plan(f"remove {path} from {host.instance_id}", remove_config, self._cluster, [host], files=files)
         host.put(self._text, path, sudo=True)
-        pid = host.run(f"systemctl show -p MainPID {shlex.quote(unit)} | cut -d= -f2-", sudo=True).stdout.strip()
-        return Ok(path if pid == "0" else "")
+        with suppress(CommandFailed):  # in doubt Nomad is restarted
+            if unit_properties(host, unit, "MainPID", sudo=True).get("MainPID") == "0":
+                return Ok(path)
+        return Ok("")
 
     def _after_start(self, host: Host, early: str) -> Ok[str] | Pending:
         """Restart Nomad with the file, unless it has read the `early` one."""

@@ -102,3 +102,20 @@ def test_the_inventory_waits_while_no_unit_is_in_trouble(
     watch.add(Mock(ssh=Mock(patience=1.0), run=run, discover=discover))
     eventually("the inventory", lambda: "inventory" in steps)
     assert steps == ["glance"] * glances + ["inventory"]
+
+
+@pytest.mark.parametrize(
+    ("units", "expected"),
+    [
+        ([], False),
+        ([("active", 5), ("active", 1), ("active", 1)], True),
+        ([("failed", 5), ("active", 1), ("active", 1)], True),
+        ([("inactive", 0), ("inactive", 0), ("inactive", 0)], False),
+        ([("activating", 5), ("active", 10), ("active", 1)], False),
+        ([("activating", 5), ("active", 10), ("failed", 1)], True),
+    ],
+)
+def test_agents_are_configured_if_started_after_the_user_data(units: list[tuple[str, int]], expected: bool) -> None:
+    shown = "\n".join(f"ActiveState={state}\nInactiveExitTimestampMonotonic={start}\n" for state, start in units)
+    host = Mock(units=lambda *names: names, run=lambda *_, **__: CommandResult(0, shown, ""))
+    assert host_watch.is_configured(host) == expected
