@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import Any
 
-from nomad_testkit.agents.agent import AGENTS, AgentName
+from nomad_testkit.agents.agent import AGENTS, AgentName, serf_status
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.errors import AgentApiError, TestkitError
@@ -21,7 +21,6 @@ _LEAVE_SECONDS = 90.0
 """For the other servers to notice that one is gone, and for their autopilot to remove it."""
 _MOST_VALUES = 200
 """In one filter of DescribeInstances."""
-_CONSUL_ALIVE = 1
 
 
 def strangers(hosts: Sequence[Host], ec2: Any, run_id: str) -> list[str]:
@@ -54,7 +53,7 @@ def _members(host: Host) -> list[str]:
     """List the addresses that a host's agents know; they may not run yet, and the security groups may hide them."""
     seen: list[str] = []
     with suppress(AgentApiError), closing(host.connect_through_shell("consul")) as consul:
-        seen += [member["Addr"] for member in consul.members() if member["Status"] == _CONSUL_ALIVE]
+        seen += [member["Addr"] for member in consul.members() if serf_status(member) == "alive"]
     with suppress(AgentApiError), closing(host.connect_through_shell("nomad")) as nomad:  # only a server answers
         seen += [member["Addr"] for member in nomad.members() if member["Status"] == "alive"]
         seen += [node["Address"] for node in nomad.get("/v1/nodes", stale="") if node["Status"] != "down"]

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.agents.installation import SCRIPT, parse
+from nomad_testkit.checks.host_state import has_booted
 from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.cluster import Cluster
@@ -165,7 +166,7 @@ def await_start(host: Host, agent: str) -> str:
             has_process = state.sub in ("start", "start-post") and not state.restarts
             return Ok("") if has_process else Pending(str(state))
         # The user data of a new instance may be about to start it.
-        due = state.active == "deactivating" or _has_job(host, agent) or (not state.failed and _is_booting(host))
+        due = state.active == "deactivating" or _has_job(host, agent) or (not state.failed and not has_booted(host))
         # It may have started between the two questions.
         return Pending(str(state)) if due or host.unit_state(agent) != state else Ok(str(state))
 
@@ -182,10 +183,6 @@ def _crashes(state: UnitState) -> int:
 def _has_job(host: Host, unit: str) -> bool:
     """Return whether a unit waits for another one, as Nomad's start does for Consul's: it has no new state yet."""
     return unit_properties(host, host.units(unit)[0], "Job").get("Job", "") not in ("", "0")
-
-
-def _is_booting(host: Host) -> bool:
-    return host.run("systemctl is-system-running", check=False).stdout.strip() in ("initializing", "starting")
 
 
 def _await_process(host: Host, unit: str, *, frozen: bool) -> None:

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.checks.host_state import node_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -22,7 +23,7 @@ from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.faults.agent_config import add_config, config_files
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.operations.drain import node_id, node_ids_of
+from nomad_testkit.operations.drain import node_ids_of
 from nomad_testkit.operations.equipment import new_hosts_equipped
 from nomad_testkit.operations.health import WITHIN, await_leader
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
@@ -172,7 +173,7 @@ def _lacks(cluster: Cluster, host: Host) -> str:
     """Return why a new host cannot run tasks that use Vault yet; empty if it can. Raises AgentApiError."""
     if host.instance.group not in cluster.roles.nomad_clients:
         return ""
-    return "" if "vault.version" in cluster.nomad.node(node_id(host))["Attributes"] else _UNREACHED
+    return "" if "vault.version" in node_of(cluster, host)["Attributes"] else _UNREACHED
 
 
 def _await_agents(cluster: Cluster, *, with_vault: bool) -> None:
