@@ -36,7 +36,7 @@ class StoreHost(RecordingHost):
 
     def connect_consul(self, *, timeout: float) -> ConsulClient:
         server: Any = MemoryServer(self.store, self.instance_id)
-        server.close, server.leader = lambda: None, lambda: self.leader
+        server.leader = lambda: self.leader
         return cast("ConsulClient", server)
 
     @property

@@ -3,10 +3,11 @@
 import random
 import threading
 import time
-from contextlib import nullcontext
+from unittest.mock import Mock
 
+from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.faults.linearizability.kv_clients import Reads, Server
+from nomad_testkit.faults.linearizability.kv_clients import Reads
 
 Entry = tuple[bytes, int]
 
@@ -22,8 +23,8 @@ class MemoryStore:
         self.lock = threading.Lock()
         self.dice = random.Random(1)
 
-    def server(self, name: str) -> Server:
-        return Server(name, lambda: nullcontext(MemoryServer(self, name)))
+    def server(self, name: str) -> Host:
+        return Mock(instance_id=name, connect_consul=lambda timeout: MemoryServer(self, name))
 
     # The wrong stores override these.
 
@@ -43,6 +44,9 @@ class MemoryServer:
 
     def __init__(self, store: MemoryStore, name: str) -> None:
         self.store, self.name = store, name
+
+    def close(self) -> None:
+        pass
 
     def read_key(self, key: str, consistency: Reads) -> Entry | None:
         with self.store.lock:

@@ -8,15 +8,12 @@ import secrets
 import tempfile
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass
-from functools import partial
 from pathlib import Path
 from typing import get_args
 
-from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.host import Host
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import CheckFailed, UsageError
 from nomad_testkit.events import Progress
@@ -24,7 +21,7 @@ from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.injector import Faults
 from nomad_testkit.faults.linearizability.checker import LIMIT, Judgement, check_history, get_checker
 from nomad_testkit.faults.linearizability.history import Operation, OperationHistory, write_json_lines
-from nomad_testkit.faults.linearizability.kv_clients import ANSWER_SECONDS, Reads, Server, read_everything, run_clients
+from nomad_testkit.faults.linearizability.kv_clients import Reads, read_everything, run_clients
 from nomad_testkit.faults.linearizability.sequence import Done, FaultStep, carry_out, steps
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.files.ownership import return_to_caller
@@ -149,7 +146,7 @@ def _work(
     deadline: Deadline,
     reads: Reads,
 ) -> None:
-    servers = [Server(host.instance_id, partial(_connected, host)) for host in cluster.consul_servers]
+    servers = cluster.consul_servers
     prefix = f"nomad-testkit/linearizability-{secrets.token_hex(4)}"
 
     def probe() -> Ok[None] | Pending:
@@ -165,10 +162,6 @@ def _work(
             time.sleep(deadline.remaining())
         wait_until("every server to answer once more", probe, deadline=Deadline.after(HEAL_WITHIN), interval=1)
         cluster.consul.delete_key(prefix, recurse=True)
-
-
-def _connected(host: Host) -> AbstractContextManager[ConsulClient]:
-    return closing(host.connect_consul(timeout=ANSWER_SECONDS))
 
 
 @contextmanager

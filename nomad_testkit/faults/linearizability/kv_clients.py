@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import random
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
-from typing import Literal, Protocol
+from contextlib import closing, contextmanager
+from typing import Literal
 
+from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.agents.clients.session import never_sent
+from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.faults.linearizability.history import Ending, Kind, Operation, OperationHistory
 
@@ -34,48 +35,24 @@ _NOT_PASSED_ON = ("No cluster leader", "Raft leader not found in server lookup m
 _WRITERS_DO: tuple[Kind, ...] = ("get",) * 8 + ("put",) * 6 + ("cas",) * 5 + ("delete",)
 
 
-class KvApi(Protocol):
-    """One server of a key/value store, such as a ConsulClient; every method raises AgentApiError."""
-
-    def read_key(self, key: str, consistency: Reads) -> tuple[bytes, int] | None:
-        """Return the value and the index of its last change, or None for a missing key."""
-        ...
-
-    def put_key(self, key: str, value: bytes | str, *, cas: int | None = None) -> bool:
-        """Write a value, with `cas` only if that is still the index, and return whether it was written."""
-        ...
-
-    def delete_key(self, key: str) -> None:
-        """Delete a key."""
-        ...
-
-
-@dataclass(frozen=True, slots=True)
-class Server:
-    """A server of the store, and a function that connects a new client."""
-
-    name: str
-    connect: Callable[[], AbstractContextManager[KvApi]]
-
-
 class _Client:
     """One client, which makes one request after the other."""
 
-    def __init__(self, number: int, server: Server, history: OperationHistory, reads: Reads) -> None:
+    def __init__(self, number: int, server: Host, history: OperationHistory, reads: Reads) -> None:
         self.number, self.server, self.history, self.reads = number, server, history, reads
         self._process = history.new_process()
         self._known: dict[str, tuple[str | None, int]] = {}  # what it found last, by key: value and index
 
     def run(self, prefix: str, does: Sequence[Kind], dice: random.Random, stop: threading.Event) -> None:
         """Make random requests until `stop` is set."""
-        with self.server.connect() as store:
+        with closing(self.server.connect_consul(timeout=ANSWER_SECONDS)) as store:
             while not stop.is_set():
                 kind = dice.choice(does)
                 key = f"{prefix}/{int(self.history.now() / 1e9 / KEY_SECONDS)}-{dice.randrange(KEYS)}"
                 ended = self.do(store, "get" if kind == "cas" and key not in self._known else kind, key)
                 stop.wait(PAUSE if ended == "ok" else PAUSE_WITHOUT)
 
-    def do(self, store: KvApi, kind: Kind, key: str) -> Ending:
+    def do(self, store: ConsulClient, kind: Kind, key: str) -> Ending:
         """Make one request, and record it."""
         number = self.history.new_id()
         value = f"v{number}" if kind in ("put", "cas") else None
@@ -97,7 +74,7 @@ class _Client:
             error = refused.message.strip()
         if kind == "get" and outcome == "ok":
             self._known[key] = (value, index)
-        who = (self.number, self._process, self.server.name)
+        who = (self.number, self._process, self.server.instance_id)
         self.history.add(
             Operation(number, *who, kind, key, call, returned, outcome, value, index, expected, done, error)
         )
@@ -117,7 +94,7 @@ def without_effect(error: AgentApiError) -> bool:
 
 @contextmanager
 def run_clients(
-    servers: Sequence[Server], history: OperationHistory, *, prefix: str, seed: int, reads: Reads
+    servers: Sequence[Host], history: OperationHistory, *, prefix: str, seed: int, reads: Reads
 ) -> Iterator[None]:
     """Let EACH clients work on every server during a `with` block, and raise their unexpected errors at its end.
 
@@ -139,7 +116,7 @@ def run_clients(
         future.result()
 
 
-def read_everything(servers: Sequence[Server], history: OperationHistory) -> bool:
+def read_everything(servers: Sequence[Host], history: OperationHistory) -> bool:
     """Read every key once more with consistency, and return whether all reads were answered.
 
     This reveals a lost write that no client has read since.
@@ -149,6 +126,6 @@ def read_everything(servers: Sequence[Server], history: OperationHistory) -> boo
     endings: set[Ending] = set()
     for number, server in enumerate(servers):
         client = _Client(first + number, server, history, "consistent")
-        with server.connect() as store:
+        with closing(server.connect_consul(timeout=ANSWER_SECONDS)) as store:
             endings |= {client.do(store, "get", key) for key in keys[number :: len(servers)]}
     return endings <= {"ok"}
