@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 _INTERVAL = 1.0
 _LOGIN_SECONDS = 30.0
-_EQUIPPING: dict[str, _Equipper] = {}
+_EQUIPPING: dict[str, Equipper] = {}
 """By run id."""
 
 
@@ -33,35 +33,12 @@ def equipped(cluster: Cluster) -> Ok[None] | Pending:
     return Pending("; ".join(waits)) if waits else Ok(None)
 
 
-@contextmanager
-def new_hosts_equipped(
-    cluster: Cluster,
-    files: Mapping[str, tuple[str, str]],
-    text: str,
-    repairs: Repairs,
-    *,
-    lacks: Callable[[Host], str],
-    meanwhile: Callable[[], None],
-) -> Iterator[None]:
-    """Give new Nomad hosts the file that the present ones have as `files`, during a block; `repairs` removes it.
+class Equipper:
+    """Gives new Nomad hosts the file that the present ones have as `files`; `repairs` removes it.
 
-    `lacks` says why the file has not taken effect on a host yet, if so. `meanwhile` is called every second.
+    `lacks` says why the file has not taken effect on a host yet, if so. The equipper has hosts of its own, since only
+    the caller's thread may refresh a cluster.
     """
-    equipper = _EQUIPPING[cluster.run_id] = _Equipper(cluster, files, text, repairs, lacks)
-    watcher = threading.Thread(target=equipper.watch, args=(meanwhile,), name="watch for new hosts", daemon=True)
-    watcher.start()
-    try:
-        yield
-    finally:
-        del _EQUIPPING[cluster.run_id]
-        equipper.over.set()
-        watcher.join()
-        for thread in equipper.threads.values():
-            thread.join()
-
-
-class _Equipper:
-    """It has hosts of its own, since only the caller's thread may refresh a cluster."""
 
     def __init__(
         self,
@@ -78,8 +55,23 @@ class _Equipper:
         self._waits = dict.fromkeys(files, "")
         """By instance id, why a host is not equipped; empty once it is."""
         self._running: set[str] = set()
-        self.over = threading.Event()
-        self.threads: dict[str, threading.Thread] = {}
+        self._over = threading.Event()
+        self._threads: dict[str, threading.Thread] = {}
+
+    @contextmanager
+    def watching(self, meanwhile: Callable[[], None]) -> Iterator[None]:
+        """Equip the hosts that are launched during a block. `meanwhile` is called every second."""
+        _EQUIPPING[self._cluster.run_id] = self
+        watcher = threading.Thread(target=self._watch, args=(meanwhile,), name="watch for new hosts", daemon=True)
+        watcher.start()
+        try:
+            yield
+        finally:
+            del _EQUIPPING[self._cluster.run_id]
+            self._over.set()
+            watcher.join()
+            for thread in self._threads.values():
+                thread.join()
 
     def _runs_nomad(self, instance: Instance) -> bool:
         return instance.group in (*self._cluster.roles.nomad_servers, *self._cluster.roles.nomad_clients)
@@ -89,8 +81,8 @@ class _Equipper:
         reasons = {host: self._waits.get(host.instance_id, "it was just launched") for host in hosts}
         return [f"{host} is not equipped like the other hosts yet: {why}" for host, why in reasons.items() if why]
 
-    def watch(self, meanwhile: Callable[[], None]) -> None:
-        while not self.over.wait(_INTERVAL):
+    def _watch(self, meanwhile: Callable[[], None]) -> None:
+        while not self._over.wait(_INTERVAL):
             try:
                 running = [
                     one for one in self._cluster.target.instances(self._cluster.run_id) if one.state == "running"
@@ -107,7 +99,7 @@ class _Equipper:
         self._waits[host.instance_id] = "it is booting"
         self._repairs.add(f"disconnect from {host}", host.close)
         thread = threading.Thread(target=self._equip, args=(host,), name=f"equip {host.instance_id}", daemon=True)
-        self.threads[host.instance_id] = thread
+        self._threads[host.instance_id] = thread
         thread.start()
 
     def _equip(self, host: Host) -> None:
@@ -118,7 +110,7 @@ class _Equipper:
 
     def _retried(self, host: Host, attempt: Callable[[], Ok[str] | Pending]) -> str:
         """Repeat a step as long as its host runs; whoever waits for the host has the deadline."""
-        while host.instance_id in self._running and not self.over.is_set():
+        while host.instance_id in self._running and not self._over.is_set():
             try:
                 result = attempt()
             except (TestkitError, *AWS_ERRORS) as error:
@@ -126,7 +118,7 @@ class _Equipper:
             if isinstance(result, Ok):
                 return result.value
             self._waits[host.instance_id] = result.seen
-            self.over.wait(_INTERVAL / 2)
+            self._over.wait(_INTERVAL / 2)
         return ""
 
     def _before_start(self, host: Host) -> Ok[str]:

@@ -24,7 +24,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.faults.agent_config import add_config, config_files
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.drain import node_ids_of
-from nomad_testkit.operations.equipment import new_hosts_equipped
+from nomad_testkit.operations.equipment import Equipper
 from nomad_testkit.operations.health import WITHIN, await_leader
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
 
@@ -118,7 +118,7 @@ def dev_vault(cluster: Cluster, *, progress: Progress = lambda line: None) -> It
             add_config(cluster, hosts, files, config, repairs)
             await_leader(cluster, "nomad")
         _await_agents(cluster, with_vault=True)
-        with new_hosts_equipped(cluster, files, config, repairs, lacks=partial(_lacks, cluster), meanwhile=follow_keys):
+        with Equipper(cluster, files, config, repairs, lacks=partial(_lacks, cluster)).watching(follow_keys):
             yield vault
 
 
