@@ -29,7 +29,7 @@ from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.provision.base import Provisioner
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
-from nomad_testkit.targets.base import Target, as_target
+from nomad_testkit.targets.base import Target, as_target, find_instances
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Broken, Ok, Pending, wait_until
 
@@ -268,9 +268,8 @@ class Readiness:
 
 def _describe_end(target: Target, instance: Instance) -> str:
     try:
-        facts = target.client("ec2").describe_instances(InstanceIds=[instance.instance_id])
-        described = facts["Reservations"][0]["Instances"][0]
-    except (*AWS_ERRORS, IndexError):  # AWS forgets terminated instances
+        described = find_instances(target.client("ec2"), ids=[instance.instance_id])[instance.instance_id]
+    except (*AWS_ERRORS, KeyError):  # AWS forgets terminated instances
         described = {}
     reason = (
         described.get("StateReason", {}).get("Message")

@@ -20,7 +20,7 @@ from nomad_testkit.faults.repairs import Repairs, UndoOrder, is_terminated, undo
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, is_unsure
 from nomad_testkit.targets.aws.scaling_groups import find_scaling_group
-from nomad_testkit.targets.base import as_target, find_instances, instances
+from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -163,7 +163,7 @@ def _start(cluster: Cluster, hosts: Sequence[Host]) -> None:
     _await_states(cluster, left, "stopped", "running")  # a stopping instance cannot be started
     _ec2(cluster).start_instances(InstanceIds=_ids(left))
     _await_states(cluster, left, "running")
-    now = {instance.instance_id: instance for instance in instances(as_target(cluster.target).client, cluster.run_id)}
+    now = {instance.instance_id: instance for instance in cluster.target.instances(cluster.run_id)}
     for host in left:
         host.move(now[host.instance_id], cluster.target.address(now[host.instance_id]))
         _await_ssh(host)
@@ -190,8 +190,7 @@ def _resume(cluster: Cluster, hosts: Sequence[Host], *, group: str, processes: S
 
 def _await_states(cluster: Cluster, hosts: Sequence[Host], *wanted: str) -> None:
     def probe() -> Ok[None] | Pending | Broken:
-        answer = _ec2(cluster).describe_instances(InstanceIds=_ids(hosts))
-        known = [host for reservation in answer["Reservations"] for host in reservation["Instances"]]
+        known = find_instances(_ec2(cluster), ids=_ids(hosts)).values()
         others = {host["InstanceId"]: host["State"]["Name"] for host in known if host["State"]["Name"] not in wanted}
         if not others:
             return Ok(None)

@@ -13,7 +13,6 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, TestkitError
 from nomad_testkit.faults.journal import FaultJournal
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
-from nomad_testkit.targets.base import as_target
 
 logger = logging.getLogger(__name__)
 
@@ -192,12 +191,8 @@ def describe_failure(error: Exception) -> str:
 
 def is_terminated(cluster: Cluster, host: Host) -> bool:
     """Return whether a host's instance is terminated, which leaves nothing to undo on it (DescribeInstances)."""
-    from nomad_testkit.targets.base import instances
-
     if not cluster.has("ec2"):
         return False
     alive = ("pending", "running", "stopping", "stopped")
-    states = {
-        instance.instance_id: instance.state for instance in instances(as_target(cluster.target).client, cluster.run_id)
-    }
+    states = {instance.instance_id: instance.state for instance in cluster.target.instances(cluster.run_id)}
     return states.get(host.instance_id) not in alive

@@ -48,7 +48,6 @@ def hosts() -> list[RecordingHost]:
 @pytest.fixture
 def cluster(hosts: list[RecordingHost], monkeypatch: pytest.MonkeyPatch) -> Cluster:
     found = [host.instance for host in hosts]
-    monkeypatch.setattr("nomad_testkit.targets.base.instances", lambda *_, **__: found)
     monkeypatch.setattr(Cluster, "refresh", lambda _: None)
     return cluster_of(hosts, MagicMock(**{"instances.return_value": found}))
 
@@ -168,7 +167,7 @@ def test_a_host_that_is_gone_needs_no_undo(
     blocked: RecordingHost, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     blocked.failing = "nft"
-    monkeypatch.setattr("nomad_testkit.targets.base.instances", lambda *_, **__: [])
+    monkeypatch.setattr(cluster.target, "instances", lambda _: [])
     assert [one.state for one in recover(cluster)] == ["undone"]
 
 
