@@ -25,6 +25,7 @@ COVERED_TOO_MUCH = {("upgrade_plans", "servers are destroyed"), ("upgrade_plans"
 _OF_THE_WRITER = (1, "only `accept` had it")
 _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
 _IN_WORDS = "a function of `words` gives the same text"
+_OF_A_UNIT = (1, "`unit_properties` makes this query; only a broken host would have quoted it")
 RETIRED: dict[str, tuple[int, str]] = {
     "and {} more": (6, _IN_WORDS),
     " and {} more": (7, _IN_WORDS),
@@ -32,8 +33,8 @@ RETIRED: dict[str, tuple[int, str]] = {
     "and {} more errors": (3, _IN_WORDS),
     "{} node": (1, _IN_WORDS),
     "{} nodes": (1, _IN_WORDS),
-    "systemctl show -p Job {}": (1, "`unit_properties` runs the same command"),
-    "systemctl show -p DynamicUser {}": (1, "`unit_properties` runs the same command"),
+    "systemctl show -p Job {}": _OF_A_UNIT,
+    "systemctl show -p DynamicUser {}": _OF_A_UNIT,
     "systemctl show -p FragmentPath,DropInPaths,EnvironmentFiles {}": (1, "`unit_files` runs the same command"),
     "{} cannot be read: {}; delete it": (1, "`read_stored` gives the same message"),
     "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it.": (
@@ -42,7 +43,13 @@ RETIRED: dict[str, tuple[int, str]] = {
     "the signature of {} is refused: {}; {}": (1, "`verify_signature` gives the same message"),
     "ADDRESS={} PORT={}": (1, "`with_variables` sets the same variables"),
     "host volume": (1, "it was a comparison of kinds"),
-    "systemctl show -p Job,SubState,Result,ExecMainStatus,ConditionResult -- {}": (1, "`unit_properties` runs it"),
+    "systemctl show -p Job,SubState,Result,ExecMainStatus,ConditionResult -- {}": _OF_A_UNIT,
+    "systemctl show -p LoadState -- {}": _OF_A_UNIT,
+    "systemctl show '*.service' '*.timer' -p Id,ActiveState,SubState,Type,Transient,TriggeredBy": _OF_A_UNIT,
+    "systemctl show -p ActiveState,InactiveExitTimestampMonotonic {}": _OF_A_UNIT,
+    "systemctl show -p MainPID {} | cut -d= -f2-": _OF_A_UNIT,
+    "systemctl show -p {} {}": _OF_A_UNIT,
+    "systemctl is-system-running": (1, "`has_booted` runs the same command"),
     "{} MiB": (1, "`mib` gives the same text"),
     "{}s": (1, "a capacity timeout was printed only to be parsed again"),
     "module {} has no attribute {}": (1, "Python gives the same message"),
