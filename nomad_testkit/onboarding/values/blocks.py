@@ -66,7 +66,7 @@ def _written(root: Scope, type_: str) -> list[IPv4Network]:
     found = [(one, "cidr_block") for one in root.walk() if one.block.address.startswith(f"{type_}.")]
     arguments = ("cidr", "vpc_cidr") if type_ == "aws_vpc" else ("public_subnets", "private_subnets")
     for scope in root.scopes():
-        absent = {block.labels[0] for block in scope.module.of_kind("module")} - scope.module.children.keys()
+        absent = scope.module.absent_calls()
         found += [(one, key) for name in sorted(absent) for one in scope.instances("module", name) for key in arguments]
     blocks: list[IPv4Network] = []
     for instance, argument in found:

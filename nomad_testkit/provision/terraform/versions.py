@@ -12,7 +12,6 @@ from typing import NamedTuple
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git
 from nomad_testkit.files.private import replace_private
-from nomad_testkit.hcl.syntax import unquoted
 from nomad_testkit.provision.terraform.config.module_tree import GENERATED, Module
 from nomad_testkit.provision.terraform.tool import LOCK_FILE
 
@@ -99,8 +98,7 @@ def pinned_source(folder: Path, name: str) -> str:
 
 
 def _remote_calls(module: Module) -> Iterator[_Call]:
-    for name in dict.fromkeys(block.labels[0] for block in module.of_kind("module")):
-        source = unquoted(str(module.merged("module", name).get("source")))
+    for name, source in module.calls().items():
         if not source.startswith(("./", "../")):
             yield _Call(module.folder, name, ".".join([*module.prefix.split(".")[1::2], name]), source)
 

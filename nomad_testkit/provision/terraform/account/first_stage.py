@@ -32,8 +32,7 @@ def may_declare(root: Module, target: str) -> bool:
     """Return whether a configuration has an address, or may have it in a module or file that was not read."""
     unread = []
     for module in root.walk():
-        calls = (block.labels[0] for block in module.of_kind("module"))
-        unread += [f"{module.prefix}module.{name}." for name in calls if name not in module.children]
+        unread += [f"{module.prefix}module.{name}." for name in module.absent_calls()]
         if module.unread:
             unread.append(module.prefix)
     return without_indices(target) in _declared(root) or without_indices(target).startswith(tuple(unread))

@@ -182,9 +182,7 @@ class _Search:
             setup = TerraformExample.of(self.settings.setup)
             root = Module.read(self.settings.setup, workspace=self.settings.workspace)
             self.prepared = list(Scope(root, _inputs(setup, setup.variables, region)).walk())
-            self.is_opaque = any(
-                one.labels[0] not in module.children for module in root.walk() for one in module.of_kind("module")
-            )
+            self.is_opaque = any(module.absent_calls() for module in root.walk())
             addresses = [block.address for block in root.blocks]
         for lower in (one.values for one in lower_roots(example, self.settings)):
             self.prepared += Scope(lower.root, _inputs(lower.example, lower.example.variables, region)).walk()

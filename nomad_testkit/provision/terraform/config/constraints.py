@@ -45,9 +45,8 @@ def conflicts(root: Module, chosen: Mapping[str, str]) -> list[Conflict]:
 
 def _constraints(module: Module) -> dict[str, str]:
     entries: dict[str, Any] = {block.labels[0]: block.body for block in module.of_kind("provider")}
-    for block in module.of_kind("terraform"):
-        for required in block.nested("required_providers"):
-            entries |= {name: entry for name, entry in required.body.items() if not is_metadata(name)}
+    for required in module.required_providers():
+        entries |= {name: entry for name, entry in required.body.items() if not is_metadata(name)}
     versions = {name: one.get("version") if isinstance(one, dict) else one for name, one in entries.items()}
     return {name: unquoted(version) for name, version in versions.items() if isinstance(version, str)}
 

@@ -70,10 +70,18 @@ class Module:
     def is_complete(self) -> bool:
         """Whether it surely has all the modules that it calls."""
         for module in self.walk():
-            calls = {block.labels[0] for block in module.of_kind("module")}
-            if calls - module.children.keys() or any("module" in text for text in module.unread.values()):
+            if module.absent_calls() or any("module" in text for text in module.unread.values()):
                 return False
         return True
+
+    def calls(self) -> dict[str, str]:
+        """Return the source of each module that it calls, by the name of the call."""
+        names = [block.labels[0] for block in self.of_kind("module")]
+        return {name: unquoted(str(self.merged("module", name).get("source"))) for name in names}
+
+    def absent_calls(self) -> dict[str, str]:
+        """Return the `calls` whose modules were not read, such as those that only `init` downloads."""
+        return {name: source for name, source in self.calls().items() if name not in self.children}
 
     def of_kind(self, kind: str, *labels: str) -> list[Block]:
         """List the blocks of a kind whose labels begin with these."""
@@ -83,10 +91,13 @@ class Module:
         """Return the arguments of such blocks; override files win."""
         return {name: value for block in self.of_kind(kind, *labels) for name, value in block.body.items()}
 
+    def required_providers(self) -> list[Block]:
+        """List its blocks of that name, those of override files last."""
+        return [nested for block in self.of_kind("terraform") for nested in block.nested("required_providers")]
+
     def provider_names(self) -> set[str]:
         """Return the names of the providers that it requires or uses."""
-        required = [nested for block in self.of_kind("terraform") for nested in block.nested("required_providers")]
-        names = {name for block in required for name in block.body if not name.startswith("__")}
+        names = {name for block in self.required_providers() for name in block.body if not name.startswith("__")}
         return names | {
             block.labels[0].partition("_")[0] for kind in ("resource", "data") for block in self.of_kind(kind)
         }
@@ -94,9 +105,7 @@ class Module:
     def provider_source(self, name: str) -> str:
         """Return the source of a provider by its name in this module, such as ``hashicorp/aws``, without a registry."""
         source = f"hashicorp/{name}"
-        for required in (
-            nested for block in self.of_kind("terraform") for nested in block.nested("required_providers")
-        ):
+        for required in self.required_providers():
             if isinstance(entry := required.body.get(name), dict):
                 source = unquoted(str(entry.get("source") or entry.get('"source"') or source))
         source = re.sub(r"^registry\.(terraform\.io|opentofu\.org)/", "", source.lower())
@@ -113,8 +122,7 @@ class Module:
 
     def _read(self, key: str, installed: Mapping[str, Path]) -> Module:
         self._read_files()
-        names = [block.labels[0] for block in self.of_kind("module")]
-        sources = {name: unquoted(str(self.merged("module", name).get("source"))) for name in names}
+        sources = self.calls()
         if not installed:  # the calls in a file that cannot be parsed are known only by their sources
             sources |= {Path(path).name: path for text in self.unread.values() for path in LOCAL_SOURCE.findall(text)}
         folders = {name: self.folder / path for name, path in sources.items() if path.startswith(("./", "../"))}
