@@ -59,8 +59,7 @@ class Chooser:
     """The values of the other variables, without secrets."""
     settings: Settings
     scripts: Mapping[Any, str] = field(default_factory=dict, repr=False)
-    flows: list[Flow] = field(default_factory=list, repr=False)
-    """Those that the modules do not show."""
+    flows: list[Flow] = field(init=False, repr=False)
     _turns: Counter[object] = field(default_factory=Counter)
     """How many values each sink has got; the next one has to differ."""
     _subnets: list[str] = field(default_factory=list)
@@ -68,7 +67,7 @@ class Chooser:
 
     def choose(self, variables: Sequence[Declaration], examples: Mapping[str, Any]) -> dict[str, Choice]:
         """Return a choice for each variable, in their order. `examples` are the team's own suggestions."""
-        self.flows += flows_in(self.root, LISTS)
+        self.flows = flows_in(self.root, LISTS)
         choices = {}
         for one in sorted(variables, key=self._rank):
             choices[one.name] = choice = self._choice(one, examples.get(one.name))
@@ -82,10 +81,7 @@ class Chooser:
 
     def validations(self, declared: Declaration) -> Validations:
         """Return the conditions of a variable, which may refer to the values so far."""
-        scope = self._scope
-        return Validations(
-            declared, lambda name: scope.value(f"${{var.{name}}}"), lambda name: scope.value(f"${{local.{name}}}")
-        )
+        return Validations(declared, self._scope)
 
     def _rank(self, declared: Declaration) -> tuple[int, bool, bool]:
         flows = [flow for flow in self.flows if flow.trace.variable == declared.name]

@@ -18,6 +18,7 @@ from nomad_testkit.hcl.functions import as_bool, as_number, as_text
 from nomad_testkit.hcl.syntax import expression, expression_tree, subtrees, word
 from nomad_testkit.hcl.variables import Declaration
 from nomad_testkit.onboarding.repository.environments import environment_of
+from nomad_testkit.provision.terraform.config.evaluation import Scope
 
 _POSIX_CLASSES = {"[:alnum:]": "a-zA-Z0-9", "[:alpha:]": "a-zA-Z", "[:digit:]": "0-9", "[:lower:]": "a-z"}
 _CHARACTERS = "a1A0nbcdefghijklmopqrstuvwxyz23456789BCDEFGHIJKLMNOPQRSTUVWXYZ-_./:@ "
@@ -67,22 +68,25 @@ _FUNCTIONS: Mapping[str, Callable[..., Any]] = {
 
 @dataclass(frozen=True, kw_only=True)
 class _Conditions(Evaluator):
-    names: Mapping[str, Callable[[str], Any]] = field(default_factory=dict)
+    scope: Scope
+    tried: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     def named(self, name: str, steps: list[Any]) -> tuple[Any, list[Any]]:
-        if name not in self.names:
+        if name not in ("var", "local"):
             raise UnknownError
-        return self.names[name](steps[0]), steps[1:]
+        if name == "var" and steps[0] in self.tried:
+            return self.tried[steps[0]], steps[1:]
+        return self.scope.value(f"${{{name}.{steps[0]}}}"), steps[1:]
 
     def apply(self, function: str, arguments: list[Any]) -> Any:
         return _FUNCTIONS[function](*arguments) if function in _FUNCTIONS else super().apply(function, arguments)
 
 
 class Validations:
-    """The conditions of one variable. `variable` and `local` return other values, or raise UnknownError."""
+    """The conditions of one variable, which may refer to the variables and locals of `scope`."""
 
-    def __init__(self, declared: Declaration, variable: Callable[[str], Any], local: Callable[[str], Any]) -> None:
-        self._name, self._variable, self._local = declared.name, variable, local
+    def __init__(self, declared: Declaration, scope: Scope) -> None:
+        self._name, self._scope = declared.name, scope
         self.source = str(declared.body.get("validation", ""))
         self._trees = []
         for block in Block("variable", (), declared.body).nested("validation"):
@@ -91,7 +95,7 @@ class Validations:
 
     def accept(self, value: Any) -> bool:
         """Return whether no condition is false or invalid. A plan judges those that cannot be computed here."""
-        evaluator = self._evaluator(lambda name: value if name == self._name else self._variable(name))
+        evaluator = _Conditions(scope=self._scope, tried={self._name: value})
         for tree in self._trees:
             try:
                 if not as_bool(evaluator.compute(tree)):
@@ -106,7 +110,7 @@ class Validations:
         """List what the conditions mention: the items of their lists, their limits, and samples of their patterns."""
         texts: list[str] = []
         numbers: list[int] = []
-        evaluator = self._evaluator(self._variable)
+        evaluator = _Conditions(scope=self._scope)
         for node in (node for tree in self._trees for node in tree.iter_subtrees_topdown()):
             with suppress(UnknownError, *INVALID):
                 if node.data == "function_call":
@@ -125,9 +129,6 @@ class Validations:
         ]
         texts.sort(key=lambda text: environment_of([text]))
         return [*limits, *texts, *fitted]
-
-    def _evaluator(self, variable: Callable[[str], Any]) -> _Conditions:
-        return _Conditions(names={"var": variable, "local": self._local})
 
 
 def _of_call(function: str, arguments: list[Any], evaluator: Evaluator, usual: Sequence[Any]) -> Iterator[str]:
