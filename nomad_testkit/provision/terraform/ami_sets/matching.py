@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.errors import SettingsError, near_miss
+from nomad_testkit.provision.terraform.account.first_stage import covers
 from nomad_testkit.provision.terraform.ami_sets.places import Kind, Place, find_places
 from nomad_testkit.provision.terraform.ami_sets.words import AGENTS, ROLES, named_in, words_of
 from nomad_testkit.provision.terraform.variables.values import NO_AGENT, Values
@@ -52,13 +53,13 @@ class Matching:
 def match(values: Values, names: Collection[str]) -> Matching:
     """Match the AMIs with these names to a configuration. Raise SettingsError for a wrong value of `ami_for`."""
     places = find_places(values)
+    known = [plain(place.address) for place in places.found]
     matcher = _Matcher(places.found, list(names), values.settings.ami_labels, {})
     for written, name in values.settings.ami_for.items():
         source = values.settings.source(f"ami_for {written}")
         if name not in (*names, NONE):
             raise SettingsError(f"{source}: found no AMI {name} for {written}; {near_miss(name, [*names, NONE])}")
-        if places.is_complete and not any(_covers(written, place.address) for place in places.found):
-            known = [plain(place.address) for place in places.found]
+        if places.is_complete and not any(covers(plain(written), address) for address in known):
             raise SettingsError(f"{source}: found no place {written} that takes an AMI; {near_miss(written, known)}")
         matcher.explicit[plain(written)] = name
     return matcher.matching(is_complete=places.is_complete)
@@ -87,11 +88,6 @@ def plain(address: str) -> str:
     'data.aws_ami.role[server]'
     """
     return address.replace('"', "")
-
-
-def _covers(written: str, address: str) -> bool:
-    """Return whether an address is this place, or a module, block or variable that contains it."""
-    return re.match(rf"{re.escape(plain(written))}($|[.\[])", plain(address)) is not None
 
 
 @dataclass
@@ -148,7 +144,7 @@ class _Matcher:
                 result.lines.append(f"{plain(likely[0]) if likely else _TO_FILL_IN}={name}")
 
     def _explicit(self, place: Place) -> list[str]:
-        covering = [written for written in self.explicit if _covers(written, place.address)]
+        covering = [written for written in self.explicit if covers(written, plain(place.address))]
         return [self.explicit[max(covering, key=len)]] if covering else []
 
     def _of_source(self, place: Place) -> list[str]:
