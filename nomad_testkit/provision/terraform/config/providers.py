@@ -13,6 +13,7 @@ from typing import Any
 
 from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.blocks import Block
+from nomad_testkit.hcl.scanning import block_end
 from nomad_testkit.hcl.syntax import unquoted
 from nomad_testkit.provision.terraform.config.module_tree import Module, blocks_in
 from nomad_testkit.provision.terraform.overrides import yield_to_overrides
@@ -95,10 +96,6 @@ def _rescued(text: str) -> Iterator[Block]:
     This may miss one. On AWS, the plan's guard then refuses the provider that has no limit.
     """
     for beginning in _BEGINNING.finditer(text):
-        depth = 0
-        for brace in re.finditer(r"[{}]", rest := text[beginning.start() :]):
-            depth += 1 if brace[0] == "{" else -1
-            if depth == 0:
-                with suppress(ValueError):
-                    yield from blocks_in(rest[: brace.end()] + "\n")
-                break
+        if end := block_end(text, beginning.end()):
+            with suppress(ValueError):
+                yield from blocks_in(text[beginning.start() : end] + "\n")
