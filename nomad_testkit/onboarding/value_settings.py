@@ -36,7 +36,7 @@ def choose_values(found: RepositorySettings) -> None:
         logger.debug("no values were chosen", exc_info=True)
         return
     for missing, line in every:
-        if not (decided := [one for one in missing.variables if one.choice.is_decided]):
+        if not (decided := [one for one in missing.variables if one.is_decided]):
             continue
         file = file_for(missing, lambda path: os.path.lexists(path) or path in found.files)
         header = [] if file.suffix == ".json" else [_HEADER]

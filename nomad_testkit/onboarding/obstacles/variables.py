@@ -8,8 +8,9 @@ from pathlib import Path
 
 from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
 from nomad_testkit.onboarding.repository.var_files import is_example, values_in
+from nomad_testkit.onboarding.values.choice import Variable
 from nomad_testkit.onboarding.values.lines import described, file_for, lines_of
-from nomad_testkit.onboarding.values.missing import Missing, Variable
+from nomad_testkit.onboarding.values.missing import Missing
 from nomad_testkit.redaction import is_secret_name
 from nomad_testkit.words import counted
 
@@ -52,9 +53,9 @@ def _in_a_file(review: Review, missing: Missing, variables: list[Variable]) -> l
         remedies.append(
             Remedy(f"{action}, and fill in each {TO_FILL_IN}" if TO_FILL_IN in str(lines) else action, lines)
         )
-    for one in (one for one in variables if one.choice.value is None):
+    for one in (one for one in variables if one.value is None):
         about = f" ({text})" if (text := described(one)) else ""
-        why = f"it goes into {one.choice.place}" if one.choice.place else "it has to pass its validation"
+        why = f"it goes into {one.place}" if one.place else "it has to pass its validation"
         remedies.append(Remedy(f"give {one.name}{about} a value of your own in {review.path(file)}; {why}"))
     if file.resolve() not in map(Path.resolve, [*review.var_files(missing.how.key), *review.new_files]):
         remedies.append(review.setting(missing.how.key, review.path(file), action="and {}"))
@@ -67,7 +68,7 @@ def _is_secret(variable: Variable) -> bool:
     """Return whether a variable belongs in the environment; a shell cannot export a name with a dash."""
     declared = variable.declared
     can_be_exported = declared.type in ("", "string") and re.fullmatch(r"\w+", declared.name, re.ASCII) is not None
-    return can_be_exported and not variable.choice.is_decided and (declared.sensitive or is_secret_name(declared.name))
+    return can_be_exported and not variable.is_decided and (declared.sensitive or is_secret_name(declared.name))
 
 
 def _made_up(secret: Variable) -> str:

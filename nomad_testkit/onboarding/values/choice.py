@@ -40,14 +40,21 @@ _LAST = (Meaning.SERVER_COUNT, Meaning.ALLOWED_BLOCK)
 
 
 @dataclass(frozen=True)
-class Choice:
-    """What was chosen for one variable."""
+class Variable:
+    """One that has no value, with what was chosen for it."""
 
+    declared: Declaration
+    checks: Validations
     value: Any = field(repr=False)
     """With TO_FILL_IN for each part that only the user knows; None if no such placeholder would pass a plan."""
     is_decided: bool
-    place: str = ""
+    place: str
     """An argument that it reaches."""
+
+    @property
+    def name(self) -> str:
+        """Its name."""
+        return self.declared.name
 
 
 @dataclass
@@ -65,7 +72,7 @@ class Chooser:
     _subnets: list[str] = field(default_factory=list)
     _allowing: dict[object, int] = field(default_factory=dict)
 
-    def choose(self, variables: Sequence[Declaration], examples: Mapping[str, Any]) -> dict[str, Choice]:
+    def choose(self, variables: Sequence[Declaration], examples: Mapping[str, Any]) -> list[Variable]:
         """Return a choice for each variable, in their order. `examples` are the team's own suggestions."""
         self.flows = flows_in(self.root, LISTS)
         choices = {}
@@ -73,15 +80,11 @@ class Chooser:
             choices[one.name] = choice = self._choice(one, examples.get(one.name))
             if choice.is_decided:
                 self.known[one.name] = choice.value
-        return {one.name: choices[one.name] for one in variables}
+        return [choices[one.name] for one in variables]
 
     @property
     def _scope(self) -> Scope:
         return Scope(self.root, Inputs(self.known, {}))
-
-    def validations(self, declared: Declaration) -> Validations:
-        """Return the conditions of a variable, which may refer to the values so far."""
-        return Validations(declared, self._scope)
 
     def _rank(self, declared: Declaration) -> tuple[int, bool, bool]:
         flows = [flow for flow in self.flows if flow.trace.variable == declared.name]
@@ -99,24 +102,24 @@ class Chooser:
         counts = count_names(self.scripts.values())
         return meaning_of(flows, name, counts, embedded=self.settings.target == "embedded")
 
-    def _choice(self, declared: Declaration, example: Any) -> Choice:
+    def _choice(self, declared: Declaration, example: Any) -> Variable:
         flows = [flow for flow in self.flows if flow.trace.variable == declared.name]
-        part = _Part(declared.name, Shape.of(declared.type), flows, self.validations(declared))
+        part = _Part(declared.name, Shape.of(declared.type), flows, Validations(declared, self._scope))
         strict = next((flow for flow in flows if not takes_any_text(flow)), None)
         place = (strict or flows[0]).place if flows else ""
         rule = rule_by_sink(flows)
         is_secret = declared.sensitive or is_secret_name(declared.name)
         if is_secret and not rule and part.shape.as_used([flow.trace.path for flow in flows]).kind in ("any", "string"):
-            return Choice(TO_FILL_IN, False, place)
+            return Variable(declared, part.checks, TO_FILL_IN, False, place)
         # An example's sizes and addresses are those of production, or of nobody.
         if example is not None and not rule and not _is_a_placeholder(example) and part.checks.accept(example):
-            return Choice(example, True, place)
+            return Variable(declared, part.checks, example, True, place)
         options = self._options(replace(part, is_secret=is_secret))
         for value in options[:_MOST_TRIED]:
             if TO_FILL_IN not in str(value) and part.checks.accept(value):
-                return Choice(value, True, place)
+                return Variable(declared, part.checks, value, True, place)
         can_be_planned = not strict and part.checks.accept(options[0])
-        return Choice(options[0] if can_be_planned else None, False, place)
+        return Variable(declared, part.checks, options[0] if can_be_planned else None, False, place)
 
     def _options(self, part: _Part) -> list[Any]:
         """List the values to try for a part of a variable, the best one first."""

@@ -10,16 +10,17 @@ from pathlib import Path
 
 from nomad_testkit.hcl.syntax import source_of
 from nomad_testkit.onboarding.repository.var_files import is_ignored
-from nomad_testkit.onboarding.values.missing import Missing, Variable
+from nomad_testkit.onboarding.values.choice import Variable
+from nomad_testkit.onboarding.values.missing import Missing
 from nomad_testkit.redaction import redact
 
 
 def lines_of(variables: Sequence[Variable], file: Path) -> list[str]:
     """Return the text of a file with their values; one without a value is left out."""
-    valued = [one for one in variables if one.choice.value is not None]
+    valued = [one for one in variables if one.value is not None]
     if file.suffix == ".json":
-        return json.dumps({one.name: one.choice.value for one in valued}, indent=2).splitlines() if valued else []
-    return [f"{one.name} = {source_of(one.choice.value)}{_comment(one)}" for one in valued]
+        return json.dumps({one.name: one.value for one in valued}, indent=2).splitlines() if valued else []
+    return [f"{one.name} = {source_of(one.value)}{_comment(one)}" for one in valued]
 
 
 def described(variable: Variable) -> str:
@@ -40,5 +41,5 @@ def file_for(missing: Missing, is_taken: Callable[[Path], bool]) -> Path:
 
 
 def _comment(variable: Variable) -> str:
-    text = variable.choice.place if variable.choice.is_decided else described(variable)
+    text = variable.place if variable.is_decided else described(variable)
     return f" # {text}" if text and text.isprintable() else ""

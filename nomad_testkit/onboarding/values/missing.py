@@ -25,8 +25,7 @@ from nomad_testkit.onboarding.repository.var_files import (
     is_example,
     values_in,
 )
-from nomad_testkit.onboarding.values.choice import Choice, Chooser
-from nomad_testkit.onboarding.values.validations import Validations
+from nomad_testkit.onboarding.values.choice import Chooser, Variable
 from nomad_testkit.provision.terraform.account.lookups import missing_lookups
 from nomad_testkit.provision.terraform.config import configuration
 from nomad_testkit.provision.terraform.config.module_tree import Module, blocks_in
@@ -56,20 +55,6 @@ class VarFiles:
 OF_TERRAFORM = VarFiles("terraform-variables", "nomad_var_file", TERRAFORM, "nightly.tfvars", "TF_VAR_")
 _OF_HCL = VarFiles("packer-variables", "nomad_template_var_file", PACKER, "nightly.pkrvars.hcl", "PKR_VAR_")
 _OF_JSON = VarFiles("packer-variables", "nomad_template_var_file", PACKER, "nightly.pkrvars.json", "")
-
-
-@dataclass(frozen=True)
-class Variable:
-    """One that has no value."""
-
-    declared: Declaration
-    choice: Choice
-    checks: Validations
-
-    @property
-    def name(self) -> str:
-        """Its name."""
-        return self.declared.name
 
 
 @dataclass(frozen=True)
@@ -141,8 +126,7 @@ def _chosen(subject: Path, how: VarFiles, missing: Sequence[Declaration], choose
         for name, value in values_in(file, plain).items()
         if name in plain and redact(str(value)) == str(value)
     }
-    choices = chooser.choose(missing, examples)
-    return Missing(subject, how, [Variable(one, choices[one.name], chooser.validations(one)) for one in missing], near)
+    return Missing(subject, how, chooser.choose(missing, examples), near)
 
 
 def _as_module(read: ReadTemplate) -> Module:
