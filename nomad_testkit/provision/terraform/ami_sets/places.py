@@ -74,12 +74,12 @@ def find_places(values: Values) -> Places:
     variables, places = dict(values.example.variables), []
     for name, paths in values.image_variables.items():
         declared = values.example.configuration.variables.get(name)
-        items = (keys for path in paths for keys in _items(variables.get(name), path, (name,)))
-        for keys in dict.fromkeys(items) if declared else ():
+        items = dict(pair for path in paths for pair in _items(variables.get(name), path, (name,)))
+        for keys, item in items.items() if declared else ():
             place = Place(Kind.VARIABLE, f"var.{name}{''.join(f'[{json.dumps(key)}]' for key in keys[1:])}", keys=keys)
             places.append(place)
             # An empty optional variable may select a lookup instead.
-            if _item(variables, keys) or (declared and declared.required and name not in values.example.assigned):
+            if item or (declared and declared.required and name not in values.example.assigned):
                 variables = with_item(variables, keys, _MARK + place.address)
     region = dict.fromkeys(("name", "id", "region"), values.settings.region)
     instances = list(_TracingScope(values.root, Inputs(variables, {"aws_region": region})).walk(with_absent=True))
@@ -93,17 +93,11 @@ def find_places(values: Values) -> Places:
     return Places([*places, *resources], not hidden and not any(module.unread for module in values.root.walk()))
 
 
-def _item(value: Any, keys: Keys) -> Any:
-    for key in keys:
-        value = value[int(key)] if isinstance(value, list) else value.get(key)
-    return value
-
-
-def _items(value: Any, path: tuple[str, ...], keys: Keys) -> Iterator[Keys]:
-    """Yield the keys of each part of a value at a path."""
+def _items(value: Any, path: tuple[str, ...], keys: Keys) -> Iterator[tuple[Keys, Any]]:
+    """Yield each part of a value at a path, after its keys."""
     if not path:
         if not isinstance(value, list | dict):
-            yield keys
+            yield keys, value
     elif isinstance(value, list):
         for index, item in enumerate(value):
             yield from _items(item, path[1:], (*keys, index))
