@@ -60,10 +60,22 @@ def limits(folder: Path) -> Any:
             f'locals {{ objects = "arn:aws:s3:::logs/*" }}\n{OTHER}/* the end */\n',
             {"aws": [ONLY, {**ONLY, "alias": "b"}]},
         ),
+        ('][\nprovider "aws" {\n  alias = "b" # }\n}', {"aws": [ONLY, {**ONLY, "alias": "b"}]}),
         (f"not HCL ][\n{OTHER}", {"aws": [ONLY, {**ONLY, "alias": "b"}]}),
         ('provider "aws" { forbidden_account_ids = ["1"] }', {"aws": [{**ONLY, "forbidden_account_ids": None}]}),
     ],
-    ids=["no block", "profile", "aliases", "another name", "JSON", "own list", "wildcard", "unparsable", "forbidden"],
+    ids=[
+        "no block",
+        "profile",
+        "aliases",
+        "another name",
+        "JSON",
+        "own list",
+        "wildcard",
+        "brace in a comment",
+        "unparsable",
+        "forbidden",
+    ],
 )
 def test_each_provider_is_limited_to_the_account(tmp_path: Path, text: str, expected: object) -> None:
     guard_account(configuration(tmp_path, root=text), ACCOUNT)
