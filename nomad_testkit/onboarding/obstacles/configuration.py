@@ -160,18 +160,11 @@ def _check_modules(review: Review, values: Values) -> None:
     for module in values.root.walk():
         for name in module.unread:  # Terraform may accept what python-hcl2 does not
             review.note(f"not searched for obstacles: {module.prefix}{name}, which cannot be parsed here")
-        for _, source in _absent_modules(module):
-            if not source.startswith(("./", "../")):
-                remote.append(re.sub(r"(?<=//)[^/@]*@|\?.*", "", source))  # either part may have a password
+        sources = [source for source in module.absent_calls().values() if not source.startswith(("./", "../"))]
+        remote += [re.sub(r"(?<=//)[^/@]*@|\?.*", "", source) for source in sources]  # either part may have a password
     if remote := list(dict.fromkeys(remote)):
         review.note(f"each night downloads these modules, which were not searched for obstacles: {', '.join(remote)}")
     configuration.root(values.example.folder)
-
-
-def _absent_modules(module: Module) -> list[tuple[str, str]]:
-    names = dict.fromkeys(block.labels[0] for block in module.of_kind("module"))
-    absent = [name for name in names if name not in module.children]
-    return [(name, unquoted(str(module.merged("module", name).get("source")))) for name in absent]
 
 
 def _root_scope(values: Values) -> Scope:
@@ -258,7 +251,7 @@ def _check_ami(review: Review, values: Values) -> None:
     if values.image_uses or any(module.unread for module in values.root.walk()):
         return
     what = f"{review.name(values.example.folder)} has no instance or launch template that could take tonight's AMI"
-    if any(map(_absent_modules, values.root.walk())):
+    if any(module.absent_calls() for module in values.root.walk()):
         review.note(f"{what}, unless a downloaded module has one")
         return
     action = (

@@ -420,7 +420,7 @@ def choose_versions(directory: Path, values: Values) -> None:
     """Put the versions of the setting `provider_version` in place of the root module's constraints."""
     settings, root = values.settings, values.root
     known = sorted({name for module in root.walk() for name in module.provider_names()})
-    remote = any(block.labels[0] not in module.children for module in root.walk() for block in module.of_kind("module"))
+    remote = any(module.absent_calls() for module in root.walk())
     required = {}
     for name, version in settings.provider_version.items():
         if name not in known and not remote and not any(module.unread for module in root.walk()):
