@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, NothingLookedAt, TestkitError, UsageError
@@ -83,7 +83,9 @@ class ProvedJobs:
             self.stop()
 
     @contextmanager
-    def proving(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]) -> Iterator[Callable[[], Self]]:
+    def proving(
+        self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]
+    ) -> Iterator[Callable[[], ProvedJobs]]:
         """Run the jobs for a block, and prove them in the background. Call the yielded function before the change.
 
         `present` are jobs of GET /v1/jobs to judge as well.
@@ -91,7 +93,7 @@ class ProvedJobs:
         __tracebackhide__ = True
         with self.running(files, present), ThreadPoolExecutor(1, thread_name_prefix="nomad-testkit-jobs") as thread:
 
-            def await_proof() -> Self:
+            def await_proof() -> ProvedJobs:
                 proof.result()
                 self.make_room()
                 return self
