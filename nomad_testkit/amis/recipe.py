@@ -13,7 +13,7 @@ from typing import Any
 
 from nomad_testkit.amis import build
 from nomad_testkit.amis.packer.program import Template
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, errors_as
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions
@@ -58,10 +58,8 @@ class Recipe:
                 raise SettingsError(f"{where} names every template and build; remove {key}")
         recipes: dict[str, Recipe] = {}
         for line in lines:
-            try:
+            with errors_as(SettingsError, f"{where}: cannot use {line!r}", ValueError):
                 name, recipe = common._with_line(line, file.parent)
-            except ValueError as error:
-                raise SettingsError(f"{where}: cannot use {line!r}: {error}") from None
             if name in recipes:
                 raise SettingsError(f"{where}: found the name {name} twice; give each build its own")
             recipes[name] = recipe

@@ -11,6 +11,8 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult, unquote, urlsplit
 
+from nomad_testkit.errors import errors_as
+
 TIMEOUT = 30.0
 """Seconds to connect."""
 _PORTS = {"http": 80, "https": 443, "socks5": 1080, "socks5h": 1080}
@@ -77,10 +79,8 @@ class UpstreamProxy:
 
         user, password = map(_AnyText, self._login) if self.url.username else (None, None)
         address = self.url.hostname or "localhost", self.url.port or _PORTS[self.url.scheme]
-        try:
+        with errors_as(ConnectionError, f"the proxy {self.url.hostname} refused the connection", ProxyError):
             return Proxy(ProxyType.SOCKS5, *address, user, password, rdns=True).connect(host, port, TIMEOUT)
-        except ProxyError as error:
-            raise ConnectionError(f"the proxy {self.url.hostname} refused the connection: {error}") from error
 
 
 class _AnyText(str):

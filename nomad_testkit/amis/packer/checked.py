@@ -16,7 +16,7 @@ from nomad_testkit.amis.packer.values import Values
 from nomad_testkit.errors import DeployError
 from nomad_testkit.hcl.blocks import UNKNOWN
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error, unless_missing
+from nomad_testkit.targets.aws.errors import aws_errors_as, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
 from nomad_testkit.targets.base import Target, default_network
 
@@ -128,10 +128,9 @@ def created(group: Group, name: str, tags: Mapping[str, str], target: Target) ->
         rule = {"IpProtocol": "tcp", "FromPort": group.port, "ToPort": group.port, "IpRanges": ranges}
         patiently(lambda: ec2.authorize_security_group_ingress(GroupId=made, IpPermissions=[rule]))
     yield made
-    try:  # now, because the run of an AMI that is kept has no teardown
+    # Now, because the run of an AMI that is kept has no teardown.
+    with aws_errors_as(DeployError, f"the security group {name} cannot be deleted"):
         patiently(lambda: unless_missing(lambda: ec2.delete_security_group(GroupId=made)))
-    except AWS_ERRORS as error:
-        raise DeployError(f"the security group {name} cannot be deleted: {describe_error(error)}") from error
 
 
 def _vpc(ec2: Any, group: Group) -> str:

@@ -11,7 +11,7 @@ import click
 
 from nomad_testkit.cli.group import answer, fail_if, json_option, main, say
 from nomad_testkit.cli.options import Whole, say_ignored
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, errors_as
 from nomad_testkit.files.ownership import return_to_caller
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings import table as settings_table
@@ -36,10 +36,8 @@ def _earlier(_: click.Context, __: click.Parameter, value: str | None) -> list[M
 
     if value is None:
         return []
-    try:
+    with errors_as(click.BadParameter, f"found {value}, expected a file that --save wrote", OSError, ValueError):
         return load(Path(value))
-    except (OSError, ValueError) as error:
-        raise click.BadParameter(f"found {value}, expected a file that --save wrote: {error}") from None
 
 
 @bench.command(short_help="Deploy an example several times, and time each phase.")

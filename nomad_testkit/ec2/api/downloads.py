@@ -23,6 +23,7 @@ from nomad_testkit.ec2.machines.spec import EXPLANATION, NO_EGRESS, InstanceView
 from nomad_testkit.ec2.vpc.download_names import CHECK_IP, Download, public_download
 from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER
 from nomad_testkit.ec2.vpc.network import INTERNET_LINK
+from nomad_testkit.errors import errors_as
 
 if TYPE_CHECKING:
     from nomad_testkit.ec2.api.hardware import Hardware
@@ -34,10 +35,8 @@ _NOT_RETURNED = ("connection", "keep-alive", "transfer-encoding", "upgrade", "se
 
 def connect_outside(name: str, *, secure: bool) -> socket.socket:
     """In the cloud: connect to the real site of a name, by the way that hosts take. Raises OSError."""
-    try:
+    with errors_as(OSError, "its name does not resolve", DNSError, UnicodeError):
         answer = DNSRecord.parse(DNSRecord.question(name).send(EGRESS_RESOLVER, timeout=10))
-    except (DNSError, UnicodeError) as error:
-        raise OSError(f"its name does not resolve: {error}") from error
     found = [ipaddress.IPv4Address(str(record.rdata)) for record in answer.rr if record.rtype == QTYPE.A]
     failure = OSError("its name does not resolve")
     for address in [one for one in found if not (one.is_loopback or one.is_link_local or one.is_unspecified)][:3]:

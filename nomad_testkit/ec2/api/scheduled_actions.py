@@ -11,6 +11,7 @@ from moto.autoscaling.models import AutoScalingBackend, FakeScheduledAction, mak
 
 from nomad_testkit.ec2.api.hardware import Alarm
 from nomad_testkit.ec2.api.refusals import Refusal
+from nomad_testkit.errors import errors_as
 
 
 def next_time(recurrence: str, after: datetime) -> datetime | None:
@@ -21,10 +22,8 @@ def next_time(recurrence: str, after: datetime) -> datetime | None:
     """
     from cronsim import CronSim, CronSimError  # few clouds ever need it
 
-    try:
+    with errors_as(ValidationError, f"Given recurrence string:{recurrence} is invalid", CronSimError):
         time: datetime | None = next(CronSim(recurrence, after), None)
-    except CronSimError as error:
-        raise ValidationError(f"Given recurrence string:{recurrence} is invalid: {error}") from error
     return time
 
 

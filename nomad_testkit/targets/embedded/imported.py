@@ -12,7 +12,7 @@ import secrets
 import shutil
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -249,22 +249,18 @@ def new_folder() -> Iterator[Path]:
     """
     images = images_path()
     lock = FileLock(images.with_name("images.lock"))
-    try:
-        images.mkdir(parents=True, exist_ok=True, mode=0o700)
-        if lock.try_acquire():
-            for left in images.glob(".*"):
-                shutil.rmtree(left, ignore_errors=True)
-            lock.release()
-        lock.acquire("the folder of images", shared=True)
-        folder = Path(tempfile.mkdtemp(prefix=".import-", dir=images))
-    except OSError as error:
-        lock.release()
-        raise ImageError(f"{images} cannot be used for an image: {error}") from error
-    try:
+    with ExitStack() as undo:
+        undo.callback(lock.release)
+        with errors_as(ImageError, f"{images} cannot be used for an image", OSError):
+            images.mkdir(parents=True, exist_ok=True, mode=0o700)
+            if lock.try_acquire():
+                for left in images.glob(".*"):
+                    shutil.rmtree(left, ignore_errors=True)
+                lock.release()
+            lock.acquire("the folder of images", shared=True)
+            folder = Path(tempfile.mkdtemp(prefix=".import-", dir=images))
+        undo.callback(shutil.rmtree, folder, ignore_errors=True)
         yield folder
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
-        lock.release()
 
 
 def describe_image(image: ImportedImage) -> dict[str, Any]:

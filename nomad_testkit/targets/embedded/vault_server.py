@@ -76,8 +76,7 @@ def dev_server(cloud: EmbeddedEc2, binary: Path) -> Iterator[VaultApi]:
     __tracebackhide__ = True
     with ExitStack() as stack:
         lock = FileLock(cloud.state_dir / "vault.lock")
-        lock.acquire("the Vault of another test to end")
-        stack.callback(lock.release)
+        stack.enter_context(lock.holding("the Vault of another test to end"))
         token = secrets.token_hex(16)
         remember(token)
         errors = stack.enter_context(tempfile.TemporaryFile("w+", errors="replace"))

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, errors_as
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
 from nomad_testkit.provision.terraform.config.host_groups import (
@@ -39,10 +39,8 @@ class Sizes:
         """Search the modules `root`, and their scripts below `top`. Raise SettingsError."""
         sizes = cls(Resizing(root, dict(example.variables), example.given))
         for role, size in example.current_sizes.items():
-            try:
+            with errors_as(SettingsError, f"{role} = {size}: {example.folder}", SettingsError):
                 sizes._add(example, role, size, top)
-            except SettingsError as error:
-                raise SettingsError(f"{role} = {size}: {example.folder}: {error}") from None
         return sizes
 
     @property
