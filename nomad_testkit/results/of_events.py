@@ -25,9 +25,9 @@ def of_job(event: JobEvent) -> list[Result]:
     when = f"after the {event.change}" if event.change else "on this cluster"
     if event.failed:
         failures = event.failures or [value_of(event.cause)]
-        values = tuple(f"{when}: {item}" for failure in failures for item in _items(failure, event.cause))
-        if event.extent > 1:
-            values += (f"{when}: <{event.extent} +0%> allocations or ports fail",)
+        items = [item for failure in failures for item in _items(failure, event.cause)]
+        # Even a count of 1 is written, or the item would pass for a sentence of release 0.7, which covers any.
+        values = tuple(f"{when}: {item} (count <{event.extent} +0%>)" for item in items)
         sentences = tuple(f"{when}: {failure}" for failure in failures)
         cause = f"the job {event.job} fails {when}: {event.cause}"
         return [Result(JOB, event.job, FAILED, cause, values=values, sentences=sentences)]

@@ -29,7 +29,7 @@ _OF_A_UNIT = (1, "`unit_properties` makes this query; only a broken host would h
 RETIRED: dict[str, tuple[int, str]] = {
     "and {} more": (6, _IN_WORDS),
     " and {} more": (7, _IN_WORDS),
-    "failed": (2, "they were the outcomes of the tests that stood for failed steps"),
+    "failed": (3, "they were the outcomes of examples, and of the tests that stood for failed steps"),
     "and {} more errors": (3, _IN_WORDS),
     "{} node": (1, _IN_WORDS),
     "{} nodes": (1, _IN_WORDS),

@@ -58,7 +58,8 @@ def job(text: str) -> list[Result]:
 
 
 def crashes(count: str) -> list[Result]:
-    return of_job(JobEvent("nt-1", "api", "api.hcl", "", "", "fails", "Exit Code: 1", failed=True, extent=int(count)))
+    event = JobEvent("nt-1", "api", "api.hcl", "", "", "fails", "it keeps crashing", failed=True)
+    return of_job(replace(event, failures=("task t: Terminated: Exit Code: 3",), extent=int(count)))
 
 
 def finding(text: str) -> list[Result]:
