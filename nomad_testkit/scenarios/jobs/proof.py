@@ -257,10 +257,8 @@ class Proof:
             if why := why_unhealthy(self.cluster, self.job, alloc, instances):
                 # The job's own healthy_deadline says how slowly it may start.
                 status = self.job.nomad.get(f"/v1/allocation/{alloc.id}").get("DeploymentStatus") or {}
-                seen, extent = (
-                    f"{alloc.name} on {alloc.node}: {why}",
-                    count_unhealthy(self.job, state.running, instances),
-                )
+                seen = f"{alloc.name} on {alloc.node}: {why}"
+                extent = count_unhealthy(self.job, state.running, instances)
                 self._falls_short(seen, now, stuck=status.get("Healthy") is False, extent=extent)
                 if not alloc.intended_exits.restarts:  # after each of those its checks fail for a moment
                     self._up_since = None
