@@ -49,6 +49,8 @@ class Difference:
     """The parts of a loss that are accepted one by one, if its values only sum them up."""
     hosts: Sequence[str] = ()
     """The hosts that have lost it, if others of the group have not."""
+    sentence: str = field(default="", compare=False)
+    """What has happened, without the place, if its key and values do not tell that well. No acceptance matches it."""
 
     @property
     def place(self) -> str:
@@ -70,6 +72,8 @@ class Difference:
         return "has another value" if old == new else f"was {old}, is {new}"
 
     def __str__(self) -> str:
+        if self.sentence:
+            return self.sentence
         if self.section == FINDINGS and self.old is None and self.detail:  # its key only repeats the finding
             return f"{FINDINGS}: {rule_of(self.key)} is new: {self.detail}"
         detail = f": {self.detail}" if self.detail else ""

@@ -28,7 +28,7 @@ def compare_view(
             found = _of_group(view, _with_peers(old[partners[name]], partners), group)
         else:
             found = _of_new_group(view, old, group)
-        yield from (Difference(name, section, *delta) for section, delta in found)
+        yield from (Difference(name, section, **delta._asdict()) for section, delta in found)
 
 
 def _of_group(view: str, old: Group, new: Group) -> Iterator[tuple[str, Delta]]:

@@ -18,6 +18,7 @@ class Delta(NamedTuple):
     is_loss: bool = False
     detail: str = ""
     items: tuple[str, ...] = ()
+    sentence: str = ""
 
 
 def unequal(old: Facts, new: Facts) -> Iterator[tuple[str, Value, Value]]:

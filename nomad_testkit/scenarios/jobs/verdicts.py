@@ -366,13 +366,22 @@ def _at_once(actions: Sequence[Callable[[], None]]) -> None:
 
 
 def require_working(
-    cluster: Cluster, files: Sequence[JobFile], *, settle: float = SETTLE, options: JobOptions = _DEFAULTS
+    cluster: Cluster,
+    files: Sequence[JobFile],
+    *,
+    settle: float = SETTLE,
+    options: JobOptions = _DEFAULTS,
+    meanwhile: Callable[[Sequence[JobEvent]], object] = lambda events: None,
 ) -> None:
-    """Run and prove jobs. Raises CheckFailed with each that fails, and NothingLookedAt if none could be judged."""
+    """Run and prove jobs. Raises CheckFailed with each that fails, and NothingLookedAt if none could be judged.
+
+    `meanwhile` gets their rows while they still run.
+    """
     __tracebackhide__ = True
     with ProvedJobs(cluster, "", settle, STARTS, options).running(files) as proved:
         proved.prove_first()
         events = proved.report()
+        meanwhile(events)
         require_none_failed(events, "on this cluster")
         require_share_judged(events, options.min_judged)
     if not any(event.after == WORKS for event in events):

@@ -43,7 +43,7 @@ def compare_interfaces(old: Path, old_top: Path, new: Path, new_top: Path) -> It
             found = list(_of_module(Configuration.read(folder), Configuration.read(now)))
         else:
             found = [Delta("the module", True, None, True)]
-        yield from (Difference(CONFIGURATION, section, *delta) for delta in found)
+        yield from (Difference(CONFIGURATION, section, **delta._asdict()) for delta in found)
 
 
 def _of_module(old: Configuration, new: Configuration) -> Iterator[Delta]:
