@@ -17,10 +17,9 @@ from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CONFIGURATION, THE_AMI, Value
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.events import Progress
+from nomad_testkit.files.git.edited_lines import published_lines
 from nomad_testkit.files.git.secret_files import decrypted_digests, decrypted_near
 from nomad_testkit.nightly.night import ExampleRun
-from nomad_testkit.nightly.preflight import Plan
-from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.provision.terraform.config.interface import compare_interfaces
 from nomad_testkit.provision.terraform.config.module_tree import Module
@@ -49,7 +48,7 @@ def find_differences(example: ExampleRun, progress: Progress) -> tuple[list[Resu
         earlier = start.amis.get(role) or start.amis.get("")
         try:
             if earlier and earlier != new:
-                found += [_as_difference(group, one) for one in _of_amis(project, plan, earlier, new, progress)]
+                found += [_as_difference(group, one) for one in _of_amis(example, earlier, new, progress)]
         except (TestkitError, OSError) as error:
             not_compared.append(redact(f"the files of {earlier} and {new}: {headline(error)}"))
     return [one.result() for one in found], not_compared
@@ -95,11 +94,13 @@ def _lower_files(directory: Path) -> dict[str, str]:
     return {os.path.relpath(file, top): digest(file.read_bytes().decode("latin-1")) for file in files}
 
 
-def _of_amis(project: Project, plan: Plan, old: str, new: str, progress: Progress) -> Sequence[Change | FileChange]:
+def _of_amis(example: ExampleRun, old: str, new: str, progress: Progress) -> Sequence[Change | FileChange]:
+    project, plan = example.planned
     settings = project.settings
     if settings.target == EmbeddedTarget.name and (before := imported_image(old)) and (now := imported_image(new)):
         trees = changes.Difference.between(before.folder.resolve() / ROOT, now.folder.resolve() / ROOT)
-        trees = replace(trees, secret_digests=decrypted_digests(Path.cwd()))
+        published = published_lines(Path.cwd(), example.start.commit)
+        trees = replace(trees, secret_digests=decrypted_digests(Path.cwd()), published=published)
         return [one for change in lasting_changes(trees) for one in described_change(change, trees)]
     user = plan.example.ssh_user if plan.example else settings.var.get("ssh_user", "admin")
     with open_target(settings, progress=progress) as target:

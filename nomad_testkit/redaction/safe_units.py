@@ -36,6 +36,7 @@ _VARIABLE = re.compile(
     |(?i:(https?|no)_proxy)
     """
 )
+_SEARCH_PATHS = ("PATH", "LD_LIBRARY_PATH", "PYTHONPATH", "CNI_PATH")
 _ASSIGNMENT = re.compile(r"""[ \t]*#[^\n]*|((?:[^\n"'\\]|\\.?|"(?:[^"\\]|\\.?)*+"?|'[^']*+'?)++)""", re.DOTALL)
 """A comment, or a line with the lines that its quotes and backslashes continue."""
 
@@ -88,6 +89,8 @@ def _variable(assignment: str, *, known: bool = True) -> str:
     key, _, given = assignment.partition("=")
     if not given.strip("="):  # it may be the padded end of a key
         return assignment if _VARIABLE.fullmatch(key) else HIDDEN
+    if known and key in _SEARCH_PATHS:
+        return f"{key}={':'.join(one if one == f'${key}' else safe_values.value(one) for one in given.split(':'))}"
     return f"{safe_values.name(key)}={safe_values.value(given) if known and _VARIABLE.fullmatch(key) else HIDDEN}"
 
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from difflib import SequenceMatcher
 from functools import partial
 
 from nomad_testkit.amis.inspection import safe_config
 from nomad_testkit.redaction import HIDDEN, redact, safe_units
+from nomad_testkit.redaction.safe_code import masked_code
 from nomad_testkit.redaction.safe_values import Lines
 
 Mask = Callable[[str], Lines]
@@ -44,6 +45,27 @@ def mask_for(path: str, *, is_agents: bool, private: bool) -> Mask | None:
     if _ENVIRONMENT.fullmatch(path):
         return safe_units.masked_environment
     return next((partial(_masked_table, form) for where, form in _TABLES.items() if re.fullmatch(where, path)), None)
+
+
+def with_published(mask: Mask | None, published: Collection[str], old: str, new: str) -> Mask | None:
+    """Extend a mask, so that it shows the lines of a file that the team's repository has, as their code is shown."""
+    changed = {line for _, line in set(_all_hidden(old)) ^ set(_all_hidden(new))}
+    if not any(line in published for line in changed):
+        return mask
+
+    def masked(text: str) -> Lines:
+        # A private key or a secret block spans lines, and is only recognized whole.
+        harmless = {line for _, line in _all_hidden(redact(text))}
+        return [
+            (masked_code(line) if HIDDEN in shown and line in published and line in harmless else shown, line)
+            for shown, line in (mask or _all_hidden)(text)
+        ]
+
+    return masked
+
+
+def _all_hidden(text: str) -> Lines:
+    return [(HIDDEN, line) for line in map(str.strip, text.split("\n")) if line]
 
 
 def changed_lines(old: Lines, new: Lines) -> list[str]:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
 from nomad_testkit.amis.inspection import contents, disk
-from nomad_testkit.amis.inspection.changed_lines import Mask, changed_lines, mask_for
+from nomad_testkit.amis.inspection.changed_lines import Mask, changed_lines, mask_for, with_published
 from nomad_testkit.amis.inspection.contents import File
 from nomad_testkit.amis.inspection.difference import AmiDiff, FileChange, changes
 from nomad_testkit.amis.inspection.safe_config import UnparsableError
@@ -165,8 +165,11 @@ def _changes(
 
 
 def _mask(path: str, old: File | None, new: File | None, is_agents: bool) -> Mask | None:
-    private = any(file.enclosed or not int(file.mode, 8) & 0o004 for file in (old, new) if file)
-    return mask_for(path, is_agents=is_agents, private=private)
+    return mask_for(path, is_agents=is_agents, private=_is_private(old, new))
+
+
+def _is_private(old: File | None, new: File | None) -> bool:
+    return any(file.enclosed or not int(file.mode, 8) & 0o004 for file in (old, new) if file)
 
 
 def _texts(host: Host, files: Mapping[str, File], paths: Sequence[str]) -> dict[str, str]:
@@ -183,9 +186,19 @@ def _texts(host: Host, files: Mapping[str, File], paths: Sequence[str]) -> dict[
 
 
 def file_change(
-    path: str, old: File | None, new: File | None, old_text: str | None, new_text: str | None, *, is_agents: bool
+    path: str,
+    old: File | None,
+    new: File | None,
+    old_text: str | None,
+    new_text: str | None,
+    *,
+    is_agents: bool,
+    published: Collection[str] = (),
 ) -> FileChange | None:
-    """Describe how a file differs, if it does. A text is None if the file is absent or was not read as text."""
+    """Describe how a file differs, if it does. A text is None if the file is absent or was not read as text.
+
+    `published` are the lines that the diff of the team's repository has too.
+    """
     present = [file for file in (old, new) if file]
     details = _attributes(old, new)
     versions = [(file, text) for file, text in ((old, old_text), (new, new_text)) if file and file.kind == "file"]
@@ -198,7 +211,11 @@ def file_change(
     lines: list[str] = []
     if not same:
         hidden = "content changed, hidden" if len(versions) == 2 else "content hidden"
-        if is_read and (mask := _mask(path, old, new, is_agents)):
+        mask = _mask(path, old, new, is_agents)
+        is_script = all(text and text.startswith("#!") for _, text in versions)
+        if is_script or not _is_private(old, new):
+            mask = with_published(mask, published, old_text or "", new_text or "")
+        if is_read and mask:
             masked = []
             for which, text in (("old", old_text), ("new", new_text)):
                 try:

@@ -50,6 +50,8 @@ class Difference:
     changes: tuple[Change, ...]
     secret_digests: frozenset[str] = field(default=frozenset(), repr=False)
     """The SHA-256 of the files of which no line may be shown, in either version."""
+    published: frozenset[str] = field(default=frozenset(), repr=False)
+    """The lines that the diff of the team's repository has too."""
 
     @classmethod
     def between(cls, old_root: Path, new_root: Path, role: str = "") -> Difference:

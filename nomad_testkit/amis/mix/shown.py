@@ -70,7 +70,8 @@ def _file_change(path: str, difference: Difference) -> described.FileChange | No
         return None
     is_secret = any(file and file.digest in difference.secret_digests for file in (old, new))
     old_text, new_text = (None if is_secret else small_text(tree, path) for tree in trees)
-    found = file_change(path, old, new, old_text, new_text, is_agents=_OF_AGENT.fullmatch(path) is not None)
+    is_agents = _OF_AGENT.fullmatch(path) is not None
+    found = file_change(path, old, new, old_text, new_text, is_agents=is_agents, published=difference.published)
     details = []
     if new and not old and not new.link:
         details.append(f"mode {new.mode}, owner {new.owner}")

@@ -109,7 +109,8 @@ def _versions(project: Project, start: Revision, candidate: Revision) -> Version
     if not all(old.values()):
         return None
     noun = "AMI" if len(old) == 1 else "set of AMIs"
-    return Versions(old, candidate.amis, f"{'the old' if start.origin == 'given' else earlier} {noun}", f"{new} {noun}")
+    old_name = f"{'the old' if start.origin == 'given' else earlier} {noun}"
+    return Versions(old, candidate.amis, old_name, f"{new} {noun}", old_commit=start.commit)
 
 
 def _first_pair(versions: Versions) -> str:

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import NamedTuple
 
 from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git
-from nomad_testkit.files.git.command import answer
+from nomad_testkit.files.git.edited_lines import EditedLine, edited_lines
 from nomad_testkit.nightly.culprit.hunks import Edit
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.revisions.untracked import is_by_product
@@ -83,37 +82,13 @@ def commit_of_edit(edit: Edit, top: Path, since: str) -> str:
 
 def traced(found: Investigation, commit: str, folder: Path) -> Investigation:
     """Give each culprit in an AMI the line of the repository that has brought it since a commit, if only one fits."""
-    since = re.match(r"[0-9a-f]{7,64}", commit)
-    if not since or all(one.file for one in found.proven):
+    if all(one.file for one in found.proven):
         return found
-    # Not `git diff`, which would rewrite the index.
-    patch = answer(folder, "-c", "core.quotePath=false", "diff-index", "--patch", "--unified=0", since[0], "--")
-    changed = list(_changed_lines(patch))
+    changed = list(edited_lines(folder, commit))
     return replace(found, proven=tuple(one if one.file else _located(one, changed) for one in found.proven))
 
 
-class _Line(NamedTuple):
-    file: str
-    number: int
-    """In the new version; for a removed line, that of the line before it or in its place."""
-    signed: str
-
-
-def _changed_lines(patch: str) -> Iterator[_Line]:
-    for part in re.split(r"(?m)^diff --git ", patch):
-        head, *hunks = re.split(r"(?m)^@@ -\S+ \+", part)
-        if not (file := re.search(r"(?m)^(?:--- a|\+\+\+ b)/([^\t\n]+)", head)):
-            continue
-        for hunk in hunks:
-            position, *lines = hunk.split("\n")
-            number = max(int(re.split("[, ]", position)[0]), 1)
-            for line in filter(None, lines):
-                yield _Line(file[1], number, line)
-                if line.startswith("+"):
-                    number += 1
-
-
-def _located(culprit: Culprit, changed: Sequence[_Line]) -> Culprit:
+def _located(culprit: Culprit, changed: Sequence[EditedLine]) -> Culprit:
     """Look for one of its changed lines, then for its name, and then for a file of that name."""
     namesakes = [one for one in changed if Path(one.file).name == Path(culprit.name).name]
     own = [line.strip().partition(" ") for line in culprit.lines[1:]]

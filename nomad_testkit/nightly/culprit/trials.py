@@ -13,6 +13,7 @@ from nomad_testkit.amis.mix.changes import Change, Difference
 from nomad_testkit.amis.mix.layer import write_layer
 from nomad_testkit.amis.mix.shown import shown_name
 from nomad_testkit.errors import ImageError
+from nomad_testkit.files.git.edited_lines import published_lines
 from nomad_testkit.files.git.secret_files import decrypted_digests
 from nomad_testkit.nightly.culprit.search import OutOfTimeError
 from nomad_testkit.nightly.culprit.session import Ended, Workspace
@@ -42,13 +43,14 @@ class Versions:
     new_name: str
     """As a sentence names them."""
     old_example: Path | None = None
+    old_commit: str = ""
 
     @cached_property
     def differences(self) -> dict[str, Difference]:
         """Those of each AMI. Raise OSError, and ImageError unless all are stored on this machine."""
         found = {role: Difference.between(_root(self.old[role]), _root(new), role) for role, new in self.new.items()}
-        secret = decrypted_digests(Path.cwd())
-        return {role: replace(one, secret_digests=secret) for role, one in found.items()}
+        secret, published = decrypted_digests(Path.cwd()), published_lines(Path.cwd(), self.old_commit)
+        return {role: replace(one, secret_digests=secret, published=published) for role, one in found.items()}
 
 
 @dataclass(frozen=True)
