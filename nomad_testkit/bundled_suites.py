@@ -51,6 +51,8 @@ _TERRAFORM = Module("test_terraform")
 
 UPGRADE = f"{ROLLOUT.name}::test_the_upgrade_destroys_nothing"
 """The subject of the test that judges Terraform's plan."""
+JOBS_TEST = f"{_CLUSTER.name}::test_the_examples_jobs_run"
+"""The subject of the test that judges the project's jobs."""
 
 SUITES = (
     Suite("ami", "an AMI, tested on one instance", (AMI,), may_be_left=True),

@@ -27,6 +27,15 @@ def short_list(names: Sequence[str], most: int, separator: str = ", ") -> str:
     return separator.join(names[:most]) + more
 
 
+def in_a_row(names: Sequence[str]) -> str:
+    """Join names as a sentence does.
+
+    >>> in_a_row("a"), in_a_row("abc")
+    ('a', 'a, b and c')
+    """
+    return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else "".join(names)
+
+
 def cut_end(text: str, width: int) -> str:
     """Shorten a text to a width.
 

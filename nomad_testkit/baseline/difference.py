@@ -3,34 +3,31 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from nomad_testkit.baseline.owners import NAME
 from nomad_testkit.baseline.record import (
-    CONFIGURATION,
     ERRORS,
     FINDINGS,
-    REACH,
     ROLE,
-    SUITES,
-    THE_AMI,
     WARNINGS,
     Value,
     kind_of,
 )
+from nomad_testkit.baseline.sentences import sentence_of, with_places
 from nomad_testkit.baseline.sources.findings import finding_item, finding_value, rule_of
 from nomad_testkit.baseline.sources.host import INHERITED
-from nomad_testkit.baseline.units import with_unit
 from nomad_testkit.baseline.wording import by_patterns, in_words
 from nomad_testkit.errors import Cause, CheckFailed
 from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.results.result import FACT, FAILED, FINDING, LOSS_REMEDY, PASSED, Result
+from nomad_testkit.words import in_a_row, short_list
 
 PROBLEMS = (ERRORS, WARNINGS, FINDINGS)
 _MOST_ALIKE = 3
-"""So many facts of one section that are gone or new get a line each; more share one."""
+"""So many facts of one section that have changed alike get a line each; more share one."""
 
 
 @dataclass(frozen=True)
@@ -51,11 +48,17 @@ class Difference:
     """The hosts that have lost it, if others of the group have not."""
     sentence: str = field(default="", compare=False)
     """What has happened, without the place, if its key and values do not tell that well. No acceptance matches it."""
+    parts: Sequence[str] = field(default=(), compare=False)
+    """Of a file in an AMI: its changed attributes, and its lines after ``-`` or ``+``."""
+    package: str = field(default="", compare=False)
+    """Of such a file: the package with which it has come or gone."""
 
     @property
-    def place(self) -> str:
-        """Its hosts, or else its group."""
-        return ", ".join(self.hosts) or self.group
+    def places(self) -> Sequence[str]:
+        """Its hosts, or else its group, unless it is about that group itself."""
+        if (self.section, self.key) == ("hosts", "the group"):
+            return ()
+        return self.hosts or (self.group,)
 
     @property
     def change(self) -> str:
@@ -72,15 +75,7 @@ class Difference:
         return "has another value" if old == new else f"was {old}, is {new}"
 
     def __str__(self) -> str:
-        if self.sentence:
-            return self.sentence
-        if self.section == FINDINGS and self.old is None and self.detail:  # its key only repeats the finding
-            return f"{FINDINGS}: {rule_of(self.key)} is new: {self.detail}"
-        detail = f": {self.detail}" if self.detail else ""
-        if self.section == REACH and (self.old, self.new) == (True, False):
-            return f"{REACH}: {self.key} is gone{detail}"
-        old, new = (with_unit(self.section, self.key, value) for value in (self.old, self.new))
-        return f"{self.section}: {self.key} {self._change(old, _without_same(old, new))}{detail}"
+        return sentence_of(self)
 
     def cause(self) -> Cause:
         """Return it as the cause of a failure."""
@@ -104,7 +99,7 @@ class Difference:
             kind,
             subject,
             FAILED if self.is_loss else PASSED,
-            cause=f"{_at(self.place)}{self}",
+            cause=with_places(str(self), self.places),
             remedy=LOSS_REMEDY if self.is_loss else "",
             values=tuple(self.items or self._items()),
             sentences=(f"{value}, on some hosts" if self.hosts else value,),
@@ -150,53 +145,53 @@ def _as_in_0_7(allowed: str) -> str:
     return verb + separator + ", ".join(dict.fromkeys(resources.split(", ")))
 
 
-def _without_same(old: str, new: str) -> str:
-    """Shorten the new version of a block to the attributes that differ, if it has the same ones.
-
-    >>> _without_same("{name=a b port=0 self=true}", "{name=a b port=1025 self=true}")
-    '{... port=1025}'
-    """
-    if not all(re.fullmatch(r"\{[^{}]*\}", text) for text in (old, new)):
-        return new
-    before, now = (re.split(r" (?=\w+=)", text[1:-1]) for text in (old, new))
-    differing = [one for one in now if one not in before]
-    has_same_names = [one.partition("=")[0] for one in before] == [one.partition("=")[0] for one in now]
-    return f"{{... {' '.join(differing)}}}" if has_same_names and 0 < len(differing) < len(now) else new
-
-
-def _at(place: str) -> str:
-    if place == SUITES:  # these facts belong to no host
-        return ""
-    return f"in {place}, " if place.startswith((CONFIGURATION, THE_AMI)) else f"on {place}, "
-
-
 def lines(differences: Sequence[Difference]) -> list[str]:
     """Describe differences, as `by_line` groups them."""
     return list(by_line(differences))
 
 
 def by_line(differences: Sequence[Difference]) -> dict[str, list[Difference]]:
-    """Group differences. Groups with the same one share its line, and so do many alike facts of a section."""
-    groups: dict[str, list[str]] = {}
-    first: dict[str, Difference] = {}
-    for one in differences:
-        name = f"{one.section}: {one.key} {one.change}"
-        groups.setdefault(name, []).append(one.place)
-        first.setdefault(name, one)
-    alike: dict[tuple[str, str, str], list[Difference]] = {}
-    for name, one in first.items():
-        shares = one.change in ("is new", "is gone") and kind_of(one.section) not in PROBLEMS
-        alike.setdefault(
-            (", ".join(dict.fromkeys(groups[name])), one.section, one.change if shares else name), []
-        ).append(one)
+    """Return the differences of each statement, by its sentence with its places."""
     found: dict[str, list[Difference]] = {}
-    for (hosts, section, change), some in alike.items():
-        if len(some) <= _MOST_ALIKE:
-            found |= {f"{_at(hosts)}{one}": [one] for one in some}
-        else:
-            examples = ", ".join(one.key for one in some[:_MOST_ALIKE])
-            found[f"{_at(hosts)}{section}: {len(some)} are {change.removeprefix('is ')}, such as {examples}"] = some
+    for one in statements(differences):
+        found.setdefault(with_places(one.sentence, one.places), []).extend(one.differences)
     return found
+
+
+class Statement(NamedTuple):
+    """One sentence for some differences."""
+
+    sentence: str
+    places: Sequence[str]
+    differences: Sequence[Difference]
+    """Those of the first place."""
+
+
+def statements(differences: Sequence[Difference]) -> Iterator[Statement]:
+    """Group differences. Groups with the same one share a sentence, and so do alike facts of a section."""
+    same: dict[tuple[str, str, str], list[Difference]] = {}
+    for one in differences:
+        # A log line or a finding has the name of its host.
+        text = one.change if kind_of(one.section) in PROBLEMS else str(one)
+        same.setdefault((one.section, one.key, text), []).append(one)
+    alike: dict[tuple[tuple[str, ...], str, str], list[Difference]] = {}
+    for first, *others in same.values():
+        places = tuple(dict.fromkeys(place for one in (first, *others) for place in one.places))
+        alike.setdefault((places, first.section, _with_key(first, "")), []).append(first)
+    for (places, section, _), some in alike.items():
+        first, keys = some[0], [one.key for one in some]
+        if section == ROLE:  # a statement of a policy often has several actions
+            actions = in_a_row(keys) if len(keys) <= _MOST_ALIKE else short_list(keys, _MOST_ALIKE)
+            yield Statement(_with_key(first, actions), places, some)
+        elif len(some) > _MOST_ALIKE and first.key in str(first):
+            yield Statement(f"{first} (likewise {short_list(keys[1:], _MOST_ALIKE - 1)})", places, some)
+        else:
+            yield from (Statement(str(one), places, [one]) for one in some)
+
+
+def _with_key(one: Difference, text: str) -> str:
+    """Return its sentence with another text in place of its key."""
+    return re.sub(rf"(?<!\S){re.escape(one.key)}(?![\w.*])", lambda _: text, str(one))
 
 
 def require_no_loss(losses: Sequence[Difference], since: str) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -32,6 +31,9 @@ from nomad_testkit.targets import open_target
 from nomad_testkit.targets.embedded.imported import ROOT, imported_image
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
+PACKAGES, IMAGE_FILES = "packages", "image files"
+"""The sections of the differences between two AMIs."""
+
 
 def find_differences(example: ExampleRun, progress: Progress) -> tuple[list[Result], list[str]]:
     """Return these differences, and what could not be compared. Raise TestkitError."""
@@ -48,7 +50,7 @@ def find_differences(example: ExampleRun, progress: Progress) -> tuple[list[Resu
         earlier = start.amis.get(role) or start.amis.get("")
         try:
             if earlier and earlier != new:
-                found += [_as_difference(group, one) for one in _of_amis(example, earlier, new, progress)]
+                found += _of_amis(example, group, earlier, new, progress)
         except (TestkitError, OSError) as error:
             not_compared.append(redact(f"the files of {earlier} and {new}: {headline(error)}"))
     return [one.result() for one in found], not_compared
@@ -94,28 +96,35 @@ def _lower_files(directory: Path) -> dict[str, str]:
     return {os.path.relpath(file, top): digest(file.read_bytes().decode("latin-1")) for file in files}
 
 
-def _of_amis(example: ExampleRun, old: str, new: str, progress: Progress) -> Sequence[Change | FileChange]:
+def _of_amis(example: ExampleRun, group: str, old: str, new: str, progress: Progress) -> list[Difference]:
     project, plan = example.planned
     settings = project.settings
     if settings.target == EmbeddedTarget.name and (before := imported_image(old)) and (now := imported_image(new)):
         trees = changes.Difference.between(before.folder.resolve() / ROOT, now.folder.resolve() / ROOT)
         published = published_lines(Path.cwd(), example.start.commit)
         trees = replace(trees, secret_digests=decrypted_digests(Path.cwd()), published=published)
-        return [one for change in lasting_changes(trees) for one in described_change(change, trees)]
+        return [one for change in lasting_changes(trees) for one in _of_stored(group, change, trees)]
     user = plan.example.ssh_user if plan.example else settings.var.get("ssh_user", "admin")
     with open_target(settings, progress=progress) as target:
         found = diff_amis(settings, old, new, target=target, progress=progress, ssh_user=user)
     # There, only its name tells that a file may be one that git has encrypted.
     names = {file.name for file in decrypted_near(Path.cwd())}
     files = [replace(one, lines=()) if Path(one.path).name in names else one for one in found.files]
-    return [*found.packages, *files]
+    every: list[Change | FileChange] = [*found.packages, *files]
+    return [_as_difference(group, one) for one in every]
+
+
+def _of_stored(group: str, change: changes.Change, trees: changes.Difference) -> list[Difference]:
+    first, *files = (_as_difference(group, one) for one in described_change(change, trees))
+    # The changed files of an upgraded package may be the team's edits.
+    package = first.key if None in (first.old, first.new) else ""
+    return [first, *(replace(one, package=package) for one in files)]
 
 
 def _as_difference(group: str, change: Change | FileChange) -> Difference:
     if isinstance(change, Change):
-        return Difference(group, "packages", printable(change.name), change.old, change.new, is_loss=False)
+        return Difference(group, PACKAGES, printable(change.name), change.old, change.new, is_loss=False)
     states: dict[str, tuple[Value, Value]] = {"added": (None, True), "removed": (True, None), "changed": (True, True)}
-    detail = printable("; ".join([*change.details, *change.lines]))
-    return Difference(
-        group, "image files", printable(change.path), *states[change.change], is_loss=False, detail=detail
-    )
+    parts = [printable(part) for part in (*change.details, *change.lines)]
+    old, new = states[change.change]
+    return Difference(group, IMAGE_FILES, printable(change.path), old, new, False, "; ".join(parts), parts=parts)

@@ -186,7 +186,8 @@ def shortened(line: str, width: int = _WIDTH) -> str:
     """Shorten a line in the middle, between words: it begins with its subject, and often ends with an agent's error."""
     if len(line) <= width:
         return line
-    start, end = line[: width // 2], line[-width // 2 :]
+    half = (width - len(" ... ")) // 2
+    start, end = line[:half], line[-half:]
     return re.sub(r" \S{0,30}$", "", start) + " ... " + re.sub(r"^\S{0,30} ", "", end)
 
 

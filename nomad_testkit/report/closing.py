@@ -57,7 +57,7 @@ class Objection:
     @property
     def label(self) -> str:
         """What its line begins with."""
-        return of_example(self.example, "lost" if self.is_loss else "failure")
+        return of_example(self.example, "regression" if self.is_loss else "failure")
 
     @property
     def accept(self) -> str:

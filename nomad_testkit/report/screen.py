@@ -6,16 +6,19 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import Closing, Culprit, Objection, Remark, listed, of_example
+from nomad_testkit.words import cut_end
 
 _LINES = 15
 _LINES_OF_FAILURES = 10
 """If they need more, they share one command to accept."""
 _MOST_FAILURES, _MOST_CHANGED_LINES, _MOST_PARTS, _MOST_IDS = 8, 4, 3, 2
-_WIDTH, _LONGEST, _WIDTH_OF_TOPICS = 180, 300, 100
+_WIDTH, _LONGEST, _WIDTH_OF_TOPICS = 180, 240, 100
+"""The longest fills two rows of 120 characters."""
+_MOST_CHANGES = 20
 
 
 def screen_lines(closing: Closing) -> list[str]:
-    """Return about 15 lines; only failures and errors take more."""
+    """Return about 15 lines; only failures, errors and changes take more."""
     lines = [shortened(closing.verdict)]
     if closing.versions:
         lines.append(f"tested: {closing.versions}")
@@ -25,7 +28,6 @@ def screen_lines(closing: Closing) -> list[str]:
     files = [f"{name}: {file}" for name, file in closing.files.items()]
     sections = {
         "accepted": closing.accepted,
-        "changed": closing.changed,
         "warning": closing.warnings,
         "not tested": closing.untested,
     }
@@ -33,9 +35,19 @@ def screen_lines(closing: Closing) -> list[str]:
     room = _shared(sections, _LINES - len(lines) - len(audit) - len(files))
     for label, remarks in sections.items():
         lines += _remark_lines(label, remarks, room[label])
+        if label == "accepted":
+            lines += _change_lines(closing.changed)
         if label == "warning":
             lines += audit
     return ["".join(char if char.isprintable() else " " for char in line) for line in (*lines, *files)]
+
+
+def _change_lines(changes: Sequence[Remark]) -> list[str]:
+    shown = changes if len(changes) <= _MOST_CHANGES else changes[: _MOST_CHANGES - 1]
+    lines = [cut_end(str(one), _LONGEST) for one in shown]
+    if rest := len(changes) - len(shown):
+        lines.append(f"changed: {rest} more, which the report has")
+    return lines
 
 
 def failure_lines(failures: Sequence[Objection]) -> list[str]:
@@ -56,10 +68,11 @@ def failure_lines(failures: Sequence[Objection]) -> list[str]:
 def _failure_lines(failures: Sequence[Objection], *, is_brief: bool) -> Iterator[str]:
     shown: set[Culprit] = set()
     for one in failures:
-        first, *others = (shortened(part, _LONGEST) for part in one.cause.parts or [one.cause.sentence])
+        first, *others = one.cause.parts or [one.cause.sentence]
         ids = _few_ids(one) if is_brief else ""
-        yield f"{one.label}: {first} [{ids}]" if ids else f"{one.label}: {first}"
-        yield from (f"   also: {part}" for part in others[:_MOST_PARTS])
+        brackets = f" [{ids}]" if ids else ""
+        yield shortened(f"{one.label}: {first}", _LONGEST - len(brackets)) + brackets
+        yield from (shortened(f"   also: {part}", _LONGEST) for part in others[:_MOST_PARTS])
         if rest := others[_MOST_PARTS:]:
             yield f"   also: {len(rest)} more, which the report has"
         if one.successors:

@@ -125,7 +125,12 @@ def compare_ports(old: Facts, new: Facts, *, is_inbound: bool) -> Iterator[Delta
         items = tuple(_items("is gone, was", closed))
         if is_inbound and _is_world(peer):
             items += tuple(_items("is new:", opened))
-        yield Delta(f"access {way} {peer}", _in_words(closed), _in_words(opened), bool(items), items=items)
+        was, now = _in_words(closed), _in_words(opened)
+        clauses = [f"{was} is no longer allowed {way} {peer}"] if was else []
+        if now:
+            clauses.append(f"{now} is now allowed {way} {peer}")
+        sentence = f"{'inbound' if is_inbound else 'outbound'} {', and '.join(clauses)}"
+        yield Delta(f"access {way} {peer}", was, now, bool(items), items=items, sentence=sentence)
 
 
 def _items(change: str, changes: Mapping[str, Ports]) -> Iterator[str]:

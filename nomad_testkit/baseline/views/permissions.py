@@ -139,7 +139,39 @@ def _compare(old: Facts, new: Facts) -> list[Delta]:
 
     for reworded in _rewordings(before, now, [*lost, *gained]):
         deltas.setdefault(reworded.key.lower(), reworded)
-    return sorted(deltas.values(), key=lambda delta: delta.key)
+    told = [one._replace(sentence=_sentence(one, lost, before, now)) for one in deltas.values()]
+    return sorted(told, key=lambda delta: delta.key)
+
+
+def _sentence(delta: Delta, lost: Sequence[AccessRequest], old: Role, new: Role) -> str:
+    """Tell what has become of one action; `lost` are the lost requests of all."""
+    if delta.old is True:
+        return f"the role's conditions for {delta.key} have changed, and allow no less"
+    own = _most_general([one for one in lost if one.action == delta.key])
+    if delta.old and not own:
+        return f"the role may have lost {delta.key}: it was {delta.old}, and is {delta.new or 'not allowed'} now"
+    clauses = [_fate(one, old, new) for one in own]
+    if delta.new and not str(delta.new).startswith("denied"):
+        clauses.append(f"now allows {delta.key} {str(delta.new).removeprefix('allowed ')}")
+    warning = f" ({delta.detail})" if delta.detail else ""
+    return f"the role {', and '.join(dict.fromkeys(clauses))}{warning}"
+
+
+def _fate(lost: AccessRequest, old: Role, new: Role) -> str:
+    """A permission that has got a condition or fewer resources is not gone."""
+    if denials := [str(one) for one in new.rules if not one.allows and one not in old.rules and one.is_about(lost)]:
+        return f"now denies {lost.action} on {' and '.join(denials)}"
+    place = str(_in_words([lost])).removeprefix("allowed ")
+    left = new.parts_left(lost)
+    if not left:
+        return f"no longer allows {lost.action} {place}"
+    if "*" in lost.action and any(one.action != lost.action for one in left):
+        actions = short_list(list(dict.fromkeys(one.action for one in left)), _MOST_NAMED)
+        return f"no longer allows all of {lost.action} {place}, but only {actions}"
+    if all(one.resources.covers(Names(lost.resource)) for one in left):
+        conditions = dict.fromkeys(" and ".join(map(str, one.conditions)) for one in left)
+        return f"now allows {lost.action} on {lost.resource} only if {' or '.join(conditions)}"
+    return f"now allows {lost.action} only on {' and '.join(map(str, left))}, instead of {lost.resource}"
 
 
 def _gain(doubts: Sequence[Doubt]) -> Delta:

@@ -106,6 +106,14 @@ class Role:
         self._limits = dict.fromkeys(one for one in limits if one.allows)
         self._denials = dict.fromkeys(one for one in self.rules if not one.allows)
 
+    def parts_left(self, request: AccessRequest) -> list[Rule]:
+        """Return the rules that allow a request only under conditions, or only for some of its actions or resources."""
+        whole = Rule(True, Names(request.action.lower()), Names(request.resource))
+        sides = [[one for one in rules if one.overlaps(whole)] for rules in (self._grants, self._limits)]
+        if not all(sides):
+            return []
+        return [one for rules in sides if not any(other.covers(whole) for other in rules) for one in rules]
+
     def not_proven_in(self, other: Role) -> Iterator[Doubt]:
         """Yield what this role may do, unless the other one surely may too."""
         denials = [one for one in other._denials if not _is_covered([one], self._denials)]

@@ -89,7 +89,7 @@ class QuickTrials:
         if old.keys is None or not (keys := keys_of(failures) - old.keys):
             return None
         # Without the groups that have a loss, whose names would point to any hunk about them.
-        texts = [str(Difference(**fields)) for one in failures for fields in one.differences]
+        texts = [f"{fields['section']} {Difference(**fields)}" for one in failures for fields in one.differences]
         texts += [f"{one.cause}\n{one.details}" for one in failures if not one.differences]
         return self.of_hunks.run(trial, keys, "\n".join(texts))
 

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from nomad_testkit.bundled_suites import JOBS_TEST
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output import news, remarks
-from nomad_testkit.nightly.output.objections import objections
+from nomad_testkit.nightly.output.objections import noun_of, objections
 from nomad_testkit.nightly.output.review_lines import change_lines, example_lines, inherited_failures
 from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
 from nomad_testkit.report.closing import Closing, Objection, Remark, listed, of_example
@@ -57,13 +59,13 @@ def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str,
         return f"failed in the step {step.name}", step.headline, ""
     if not night.passed:
         return "failed", _why_failed(failures), "do not merge it yet" if night.review else "it must not ship"
-    reason = _why_passed(summary.examples)
+    reason = _why_passed(summary.examples) + _without_jobs(summary)
     if night.review is None:
         return "passed", reason, _shipping(night)
     if not night.touched:
         reason = f"no input has changed since {night.review.base}, so all is left to the night"
     elif any(one.start.origin == "base" and one.start.gaps for one in night.touched):
-        reason += ", but the base could not be tested"
+        reason += "; the base could not be tested"
     return "passed", reason, "only a night can ship it"
 
 
@@ -132,11 +134,26 @@ def _failures(summary: Summary) -> list[Objection]:
 
 
 def _why_failed(failures: Sequence[Objection]) -> str:
-    parts = []
-    for noun, is_loss in (("failure", False), ("loss", True)):
-        if topics := [one.topic for one in failures if one.is_loss == is_loss]:
-            parts.append(f"{counted(len(topics), noun)} ({listed(topics, _WIDTH_OF_TOPICS)})")
-    return " and ".join(parts) or "it has no verdict"
+    """Count the failures and regressions, and then what they are about."""
+    if not failures:
+        return "it has no verdict"
+    kinds = Counter("regression" if one.is_loss else "failure" for one in failures)
+    total = " and ".join(counted(count, kind) for kind, count in sorted(kinds.items()))
+    if len(failures) == 1:
+        return f"{total}: {failures[0].topic}"
+    nouns = Counter(noun_of(one.cause) for one in failures)
+    return f"{total}: {listed((counted(count, noun) for noun, count in nouns.most_common()), 2 * _WIDTH_OF_TOPICS)}"
+
+
+def _without_jobs(summary: Summary) -> str:
+    """Return what a green first line adds if none of the team's jobs was judged, although the cluster has Nomad."""
+    rows = [row for one in summary.examples for row in news.job_rows(one.report)]
+    if any(row.is_judged for row in rows):
+        return ""
+    if rows:
+        return f", but {'your job was not' if len(rows) == 1 else f'none of your {len(rows)} jobs was'} judged"
+    has_nomad = any(test.subject == JOBS_TEST and test.outcome == "passed" for test in summary.first.report.tests)
+    return ", but none of your jobs was judged (see nomad_jobs)" if has_nomad else ""
 
 
 def _why_passed(examples: Sequence[ExampleSummary]) -> str:

@@ -11,7 +11,7 @@ from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import SUITES
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.night import ExampleRun, Night, Step
-from nomad_testkit.nightly.output import news
+from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.news import differences_of
 from nomad_testkit.nightly.output.review_lines import inherited_failures, left_to_night
 from nomad_testkit.nightly.output.summary import ExampleSummary, StepFailure, Summary
@@ -28,7 +28,7 @@ _SINGLE = "default"
 """The name of an AMI that is no part of a set."""
 _OF_EACH = ("steps", "failures", "losses", "changes", "acceptances", "results")
 """The facts that are lists of objects; those of a further example get its name."""
-_LINES = ("not_compared", "missing", "not_judged", "notes")
+_LINES = ("changed", "not_compared", "missing", "not_judged", "notes")
 _MOST_MISSING = 3
 
 
@@ -75,6 +75,7 @@ def _of_example(example: ExampleSummary) -> dict[str, Any]:
         "search": run.investigation.describe() if run.investigation else None,
         "losses": _described_losses(verdict) if verdict else [],
         "changes": [change.describe() for change in news.changes(verdict)] if verdict else [],
+        "changed": [one.text for one in remarks.changed(example)],
         "not_compared": news.not_compared(run, report),
         "acceptances": _described_acceptances(verdict) if verdict else [],
         "missing": list(verdict.missing) if verdict else [],

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from itertools import groupby
 
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import CONFIGURATION, THE_AMI
+from nomad_testkit.baseline.record import CONFIGURATION, JOB_SPECS, THE_AMI
 from nomad_testkit.bundled_suites import COMPARE
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.night import ExampleRun
@@ -25,8 +25,14 @@ def all_change_lines(verdict: Verdict) -> list[str]:
         found.append(f"{len(some)} in {title}")
         for (group, section), alike in groupby(sorted(some, key=_heading), _heading):
             found.append(f"  {section}" if group == title else f"  {section} on {group}")
-            found += [f"    {str(one).removeprefix(f'{section}: ')}" for one in alike]
+            found += [f"    {line}" for one in alike for line in _whole_lines(one)]
     return found
+
+
+def _whole_lines(change: Difference) -> list[str]:
+    """Return its sentence, and below it the diff of a file, or the attributes of a new resource."""
+    sentence = str(change)
+    return [sentence, *(f"  {part}" for part in change.parts or [change.detail] if part not in sentence)]
 
 
 def _heading(difference: Difference) -> tuple[str, str]:
@@ -34,10 +40,10 @@ def _heading(difference: Difference) -> tuple[str, str]:
 
 
 def by_view(differences: Iterable[Difference]) -> dict[str, list[Difference]]:
-    """Group differences by whether they are in an AMI, the cluster or the configuration."""
+    """Group differences by whether they are in an AMI, the cluster, the configuration or a job."""
     views: dict[str, list[Difference]] = {}
     for one in differences:
-        is_view = one.group == CONFIGURATION or one.group.startswith(THE_AMI)
+        is_view = one.group in (CONFIGURATION, JOB_SPECS) or one.group.startswith(THE_AMI)
         views.setdefault(one.group if is_view else "the cluster", []).append(one)
     return dict(sorted(views.items()))
 

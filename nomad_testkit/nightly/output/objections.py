@@ -6,13 +6,36 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference, by_line
+from nomad_testkit.baseline.record import ERRORS, OBSERVATION, kind_of
+from nomad_testkit.baseline.sentences import subject_of
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
 from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import short
-from nomad_testkit.results.result import ERROR, FACT, JOB, LOSS_REMEDY, TEST, Result
+from nomad_testkit.results.result import ERROR, FACT, FINDING, JOB, LOSS_REMEDY, STEP, TEST, Result
+from nomad_testkit.words import cut_end
+
+_LONGEST_TOPIC = 60
+_NOUNS = {JOB: "job", TEST: "test", ERROR: "test", FINDING: "audit finding", STEP: "step"}
+_NOUNS_OF_FACTS = {
+    "job": ("job", "jobs", "reach"),
+    "permission": ("role",),
+    "network rule": ("ingress", "egress", "firewall", "routes"),
+    "load balancer": ("balancers",),
+    "file": ("programs", "files"),
+    "file mode": ("writers",),
+    "unit": ("units", "timers"),
+    "port": ("ports",),
+    "metric": ("metrics",),
+    "new error": ("errors",),
+    "leaked secret": ("leaks",),
+    "host group": ("hosts",),
+    "observation": ("observation",),
+    "module interface": ("interface", "outputs"),
+}
+"""The kinds of sections that each stands for. All other facts are settings."""
 
 
 def objections(example: ExampleRun, report: RunReport) -> list[Objection]:
@@ -59,7 +82,25 @@ def topic_of(cause: Failure) -> str:
         return f"the job {first.subject}"
     if first.kind in (TEST, ERROR) or "::" in first.subject:
         return short(first.subject)
+    if first.kind == FACT and first.differences:
+        fact = Difference(**first.differences[0])
+        if kind_of(fact.section) in (ERRORS, "hosts", OBSERVATION):  # their keys say nothing alone
+            return str(fact).partition(": ")[0]
+        return cut_end(subject_of(fact).rpartition(": ")[2], _LONGEST_TOPIC)
     return first.subject.partition(": ")[0]
+
+
+def noun_of(cause: Failure) -> str:
+    """Return the kind of thing that has failed, as the first line counts it."""
+    if cause.cluster or not cause.results:
+        return "deployment"
+    first = cause.results[0]
+    if first.is_of_plan:
+        return "Terraform change"
+    if first.kind == FACT and first.differences:
+        kind = kind_of(first.differences[0]["section"])
+        return next((noun for noun, kinds in _NOUNS_OF_FACTS.items() if kind in kinds), "setting")
+    return _NOUNS.get(first.kind, "check")
 
 
 def _with_test(cause: Failure) -> Failure:

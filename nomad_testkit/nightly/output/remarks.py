@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
-from itertools import zip_longest
 from typing import Any
 
-from nomad_testkit.baseline.difference import Difference, by_line
-from nomad_testkit.baseline.record import FINDINGS, THE_AMI, kind_of
-from nomad_testkit.baseline.sources.findings import rule_of
+from nomad_testkit.baseline.record import THE_AMI
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
+from nomad_testkit.nightly.output.changes import change_lines
 from nomad_testkit.nightly.output.objections import grouped, successors, topic_of
 from nomad_testkit.nightly.output.summary import ExampleSummary
 from nomad_testkit.report.closing import Remark
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import NAME
 from nomad_testkit.results.reasons import by_cause
-from nomad_testkit.results.result import CHECK, FINDING, WARNED
+from nomad_testkit.results.result import CHECK, FINDING, JOB, WARNED
 from nomad_testkit.substitutions import stand_in_warnings
 from nomad_testkit.words import counted
 
@@ -37,37 +34,24 @@ def accepted(example: ExampleSummary, shown: Collection[Accepted]) -> Iterator[R
         values = {(one.id, value) for one in cause.results for value in one.values}
         own = [some for result, some in pairs if all((result.id, value) in values for value in result.values)]
         why = "; ".join(dict.fromkeys(one.reason for some in own for one in some))
-        label = "accepted loss" if all(one.is_loss for one in cause.results) else "accepted failure"
+        label = "accepted regression" if all(one.is_loss for one in cause.results) else "accepted failure"
         yield Remark(label, f"{cause.sentence} ({why})", topic_of(cause))
 
 
 def changed(example: ExampleSummary) -> Iterator[Remark]:
-    """Yield the changes that no failure mentions. The views take turns, so that none crowds out another."""
+    """Yield the changes that no failure mentions."""
     run, report = example.run, example.report
-    changes = news.changes(run.verdict) if run.verdict else []
+    if run.verdict is None:
+        return
+    changes = news.changes(run.verdict)
     mentioned = [one for cause in grouped(report) for one in successors(cause.results, changes)]
-    gone = {one.key for one in news.differences_of(report.failures or ()) if one.new is None}
-    mentioned += [one for one in changes if one.group.startswith(THE_AMI) and one.new is None and one.key in gone]
     culprits = run.investigation.culprits if run.investigation else ()
     mentioned += [one for one in changes if one.group.startswith(THE_AMI) and one.key in culprits]
-    views = []
-    for some in news.by_view(one for one in changes if one not in mentioned).values():
-        # By section, and two at a time, so that the halves of a rename stay together.
-        ordered = sorted(some, key=lambda one: (one.section, None not in (one.old, one.new)))
-        sections: dict[str, list[Remark]] = {}
-        for line, (first, *_) in by_line(ordered).items():
-            sections.setdefault(first.section, []).append(Remark("changed", line, _topic(first)))
-        views.append([lines[at : at + 2] for lines in sections.values() for at in range(0, len(lines), 2)])
-    for turn in zip_longest(*views):
-        for pair in filter(None, turn):
-            yield from pair
-
-
-def _topic(change: Difference) -> str:
-    """A resource is known by its type and name, without the modules that have it."""
-    if kind_of(change.section) == "resource":
-        return re.sub(r"^resource (module\.[^.]+\.)*", "", change.section)
-    return rule_of(change.key) if change.section == FINDINGS else change.key
+    losses = news.differences_of([*run.verdict.failures, *(result for result, _ in run.verdict.accepted)])
+    states = [state for cluster in report.clusters for state in cluster.states]
+    groups = {host["group"] for state in states for host in state.get("hosts", ())}
+    for line in change_lines((one for one in changes if one not in mentioned), losses, groups):
+        yield Remark("changed", line, "")
 
 
 def warnings(example: ExampleSummary) -> Iterator[Remark]:
@@ -109,7 +93,8 @@ def untested(example: ExampleSummary) -> Iterator[Remark]:
         tests = counted(len(verdict.missing), "test")
         which = verdict.missing[0] if len(verdict.missing) == 1 else f"{tests} of {', '.join(suites)}"
         yield Remark("not releasable", f"no result for {which}", tests)
-    if unjudged := [row.job for row in jobs if not row.is_judged]:
+    failed = {one.subject for one in verdict.failures if one.kind == JOB} if verdict else set()
+    if unjudged := [row.job for row in jobs if not (row.is_judged or row.job in failed)]:
         topic = f"{len(unjudged)} of {counted(len(jobs), 'job')}"
         yield Remark(NOT_TESTED, f"{topic}: {', '.join(unjudged)}", topic)
     if run.no_rollout:

@@ -22,6 +22,8 @@ from nomad_testkit.results.result import FAILED, Result
 from nomad_testkit.results.verdict import judge
 
 _MOST_AT_ONCE = 8
+_LONGEST = 220
+"""With its time, a failure fits into two rows of 120 characters."""
 
 
 class Screen:
@@ -59,7 +61,7 @@ class Screen:
         if len(causes) > _MOST_AT_ONCE:
             causes[_MOST_AT_ONCE:] = [f"{len(causes) - _MOST_AT_ONCE} more, which the verdict has"]
         for cause in causes:
-            self.step("FAILED", of_example(example, shortened(cause)))
+            self.step("FAILED", of_example(example, shortened(cause, _LONGEST)))
 
     def detail(self, line: str) -> None:
         """Log a line of progress, and show it if it is a warning."""

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
+import re
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -18,11 +19,20 @@ from nomad_testkit.report.causes import causes, failed_results
 from nomad_testkit.report.model import ExampleRow, RunOutcome, RunReport
 from nomad_testkit.report.origin import origin
 from nomad_testkit.results.acceptances import accept_command
-from nomad_testkit.results.result import FAILED, STEP, Result
+from nomad_testkit.results.result import FAILED, JOB, STEP, TEST, Result
 from nomad_testkit.results.verdict import Verdict
 from nomad_testkit.runs.substituted import stored_substitutions
 from nomad_testkit.substitutions import stand_in_warnings
+from nomad_testkit.targets.embedded.imported import images_path
 from nomad_testkit.targets.embedded.source_images import cited
+
+_OF_ONE_SIDE = re.compile(
+    r"""(?x) \bami-\w+(?=,?\ stands\ in)  # not the AMI that was asked for
+    | \b(?!ami)[a-z]+-[0-9a-f]{8,17}\b | \bnt-\d{8}-\w+
+    | (?<=\.tf):\d+ | (?<=the\ size)\ \d+
+    | (?<=configuration\ )\S*/"""
+)
+"""The ids, line numbers, sizes and directories in a substitution."""
 
 
 @dataclass(frozen=True)
@@ -105,7 +115,8 @@ def _of_first(night: Night) -> ExampleSummary:
 
 def _session_report(run: ExampleRun) -> RunReport:
     if run.tested and run.tested.report:
-        return run.tested.report
+        report = run.tested.report
+        return replace(report, substitutions=_each_once(report.substitutions, run.start.amis.values()))
     return RunReport(
         "failed",
         0.0,
@@ -149,7 +160,8 @@ def _of_step(step: Step, places: Places) -> StepFailure:
 def _stand_ins(night: Night, report: RunReport) -> list[str]:
     found = night.first.investigation
     explained = {id for one in found.proven for id in one.failures} if found else set()
-    may_be_image = any(_may_be_of_image(one) for one in failed_results(report) if one.id not in explained)
+    suspects = [one for one in failed_results(report) if one.id not in explained and _may_be_of_image(one)]
+    may_be_image = not all(_has_worked_on_it(one, night.first, report) for one in suspects)
     has_failed_build = any(isinstance(step.error, PackerError) for step in night.failed_steps)
     if night.is_interrupted or not (may_be_image or has_failed_build):
         return []
@@ -159,6 +171,27 @@ def _stand_ins(night: Night, report: RunReport) -> list[str]:
 def _may_be_of_image(failure: Result) -> bool:
     """A loss is a difference from a night on the same stand-in, and no plan looks into an image."""
     return not (failure.is_loss or failure.is_of_plan or failure.kind == STEP)
+
+
+def _has_worked_on_it(failure: Result, run: ExampleRun, report: RunReport) -> bool:
+    """Return whether the job, or else the tests, of a failure have passed on a stand-in in the earlier version."""
+    of_start = [line for ami in run.start.amis.values() for line in stored_substitutions(images_path() / ami)]
+    if run.candidate.is_on_stand_in and not stand_in_warnings(of_start):  # the real image is only missing tonight
+        return False
+    passed = {(one.kind, one.subject) for one in run.start.baseline.results if one.outcome != FAILED}
+    if failure.kind == JOB:
+        return (JOB, failure.subject) in passed
+    return any((TEST, test.subject) in passed for test in report.tests if test.nodeid in failure.tests)
+
+
+def _each_once(substitutions: Sequence[str], old_amis: Collection[str]) -> tuple[str, ...]:
+    """The fresh cluster and the upgraded one report the same substitution, each in its own terms."""
+    lines: dict[str, str] = {}
+    for line in substitutions:
+        lasting = _OF_ONE_SIDE.sub("", line)
+        if lasting not in lines or any(ami in lines[lasting] for ami in old_amis):
+            lines[lasting] = line
+    return tuple(lines.values())
 
 
 def _unused_sources(night: Night) -> list[str]:

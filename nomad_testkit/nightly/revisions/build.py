@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from nomad_testkit.amis.keep import NightlyAmi
 from nomad_testkit.baseline.record import CONFIGURATION, read_record
@@ -14,8 +15,8 @@ from nomad_testkit.nightly.revisions.configurations import copy_name
 from nomad_testkit.nightly.revisions.revision import Revision, subject_of
 from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.provision.terraform.example import TerraformExample
-from nomad_testkit.runs.substituted import store_substitutions
-from nomad_testkit.substitutions import collected
+from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
+from nomad_testkit.substitutions import collected, stand_in_warnings
 
 
 def build_candidate(example: ExampleRun, reused: Mapping[str, str], store: Store, screen: Screen) -> Revision:
@@ -43,7 +44,8 @@ def build_candidate(example: ExampleRun, reused: Mapping[str, str], store: Store
                     built.append(store.amis.build(recipe.built, role=role, night=night))
                 finally:  # the report of a failed build needs them most
                     store_substitutions(example.places.folder, substituted)
-        return _candidate(example, {ami.role: ami.ami_id for ami in built}, built, store)
+        candidate = _candidate(example, {ami.role: ami.ami_id for ami in built}, built, store)
+        return replace(candidate, is_on_stand_in=bool(stand_in_warnings(stored_substitutions(example.places.folder))))
     except BaseException:
         store.discard(Revision(built=built))
         raise

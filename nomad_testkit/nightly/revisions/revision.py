@@ -47,6 +47,8 @@ class Revision:
     """The name under which the store has its record."""
     built: Sequence[NightlyAmi] = ()
     """The AMIs that this night has built for it."""
+    is_on_stand_in: bool = field(default=False, kw_only=True)
+    """Whether it has built one of them on an image that is not the team's."""
     baseline: Baseline = field(default_factory=Baseline)
     gaps: Sequence[Result] = ()
     """A failure for each part that should exist, and cannot be had."""

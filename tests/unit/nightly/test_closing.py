@@ -61,9 +61,9 @@ def red_night() -> Night:
 
 def test_a_red_night_says_everything_once_and_in_order() -> None:
     assert closing_lines(red_night()) == [
-        "failed: 1 failure (dns) and 1 loss (units); it must not ship",
+        "failed: 1 failure and 1 regression: 1 unit, 1 check; it must not ship",
         "tested: ami-2 at commit bbbbbbb against the last good ami-1 at commit aaaaaaa",
-        "lost: on clients, units: old.service is gone",
+        "regression: old.service is no longer active on clients",
         "   new there: new.service",
         "   culprit: main.tf:3 (uncommitted)",
         "     - unit = <old>",
@@ -72,7 +72,7 @@ def test_a_red_night_says_everything_once_and_in_order() -> None:
         "   remedy: Mend it.",
         f"   to accept it: nomad-testkit accept {defect('dns').id} --reason TEXT",
         "accepted failure: it leaks (Known.)",
-        "changed: on clients, config nomad: Client.GCInterval was 1 min, is 90 s",
+        "changed: clients: nomad's Client.GCInterval 1 min -> 90 s",
         "audit: 1 new warning: swap-on; 1 known warning",
         "not tested: a for b",
         "report: out/report.html",
@@ -86,7 +86,7 @@ def test_github_and_the_report_have_the_same_closing(monkeypatch: pytest.MonkeyP
     night, said = red_night(), list[str]()
     write_outputs(night, said.append)
     assert [line.split("::")[1] for line in said] == [
-        "error file=main.tf,line=3,title=lost%3A units",
+        "error file=main.tf,line=3,title=regression%3A old.service",
         "error title=failure%3A dns",
         "warning title=swap-on",
     ]
@@ -98,9 +98,13 @@ def test_github_and_the_report_have_the_same_closing(monkeypatch: pytest.MonkeyP
 
 
 def test_many_failures_fit_and_none_is_silent() -> None:
-    many = [Difference("clients", f"part{number:02}", "x", 1, 2, number < 20).result() for number in range(60)]
+    many = [
+        Difference("clients", f"part{number:02}", f"part{number:02}", 1, 2, number < 20).result()
+        for number in range(60)
+    ]
     lines = closing_lines(night_with(*many))
-    assert len(lines) <= 16
+    assert len([line for line in lines if not line.startswith("changed")]) <= 16
+    assert "changed: 21 more, which the report has" in lines
     assert all(f"part{number:02}" in "".join(lines) for number in range(20))
     assert lines[2].endswith(f"[{many[0].id}]")
 
