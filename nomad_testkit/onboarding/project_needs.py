@@ -12,6 +12,7 @@ from nomad_testkit.errors import Requirement, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.settings import ENV_PREFIX, NO_DOWNLOADS, Settings
 from nomad_testkit.settings.ini_files import IniFiles
+from nomad_testkit.settings.source_lines import SourceLine
 
 _LOAD_BALANCER = re.compile(r'"aws_(a?lb|elb)"|terraform-aws-modules/(alb|elb)/')
 _CONTAINERS = re.compile(r'"?driver"?\s*[=:]\s*"(docker|podman)"', re.IGNORECASE)
@@ -38,8 +39,8 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
     if settings.target == "embedded":
         needs.append(programs.requirement("slirp4netns", purpose="egress", optional=not settings.egress))
         disk_tools = [name for name in source_images.PROGRAMS if name not in programs.NEEDED]
-        downloads = template is not None and settings.source_mirror != NO_DOWNLOADS
-        needs += [programs.requirement(name, purpose="source images", optional=not downloads) for name in disk_tools]
+        imports = _imports_images(settings, template)
+        needs += [programs.requirement(name, purpose="source images", optional=not imports) for name in disk_tools]
     return needs
 
 
@@ -54,6 +55,13 @@ def on_demand_in_use(settings: Settings, ini: IniFiles) -> set[str]:
     jobs = (file for path in settings.jobs for file in (path.rglob("*") if path.is_dir() else [path]))
     used += store.PROGRAMS if any(_has(file, _CONTAINERS) for file in jobs) else ()
     return {programs.PACKAGES[name] for name in used}
+
+
+def _imports_images(settings: Settings, template: Path | None) -> bool:
+    lines = [SourceLine.parse(line) for line in settings.source_images]
+    if settings.source_mirror == NO_DOWNLOADS:
+        return any(line.is_local for line in lines)
+    return template is not None or bool(lines)
 
 
 def _for_ansible(path: Path) -> list[Requirement]:

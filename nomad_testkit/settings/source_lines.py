@@ -50,6 +50,11 @@ class SourceLine:
             raise Wrong(_FORMAT)
         return cls(ami, system=image, is_guess=bool(rest))
 
+    @property
+    def is_local(self) -> bool:
+        """Whether it names a disk on this machine, which is imported even if downloads are off."""
+        return self.url.startswith("file:")
+
     def __str__(self) -> str:
         if self.url:
             return f"{self.ami} = {self.url} {self.checksum}"

@@ -72,7 +72,7 @@ def disk_image(line: SourceLine, mirror: str | None, progress: Progress) -> Impo
     """
     if image := stored_disk(line):
         return image
-    if mirror == NO_DOWNLOADS and not line.url.startswith("file:"):
+    if mirror == NO_DOWNLOADS and not line.is_local:
         raise SourceUnavailable(f"the setting source_mirror is {NO_DOWNLOADS}")
     name = line.url.rpartition("/")[2]
     try:

@@ -96,12 +96,19 @@ def test_doctor_looks_for_what_applies_terraforms_examples(tmp_path: Path, monke
     )
 
 
+CHECKSUM = f"sha256:{'0' * 64}"
+DISK_TOOLS = {"bsdtar", "sfdisk", "qemu-img", "mcopy"}
+
+
 @pytest.mark.parametrize(
     ("line", "required"),
     [
         ("", set()),
         ("nomad_egress = true", {"slirp4netns"}),
-        ("nomad_template = node.pkr.hcl", {"packer", "bsdtar", "sfdisk", "qemu-img", "mcopy"}),
+        ("nomad_template = node.pkr.hcl", {"packer", *DISK_TOOLS}),
+        (f"nomad_sources = base-* = https://images.example/a.raw {CHECKSUM}", DISK_TOOLS),
+        (f"nomad_sources = base-* = https://images.example/a.raw {CHECKSUM}\nnomad_source_mirror = off", set()),
+        (f"nomad_sources = base-* = file:///a.raw {CHECKSUM}\nnomad_source_mirror = off", DISK_TOOLS),
         ("nomad_example = plain", {"tofu"}),
         ("nomad_example = balanced", {"tofu", "haproxy"}),
         ("nomad_jobs = web.nomad.hcl", {"docker-registry", "skopeo"}),
