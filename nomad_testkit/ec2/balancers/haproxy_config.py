@@ -22,6 +22,8 @@ from nomad_testkit.ec2.balancers.spec import (
 CONFIG = "haproxy.cfg"
 STATE = "servers.state"
 """The results of the health checks, which outlive a reload in this file."""
+_NOT_CHECKED = ("0", "1", "2")
+"""The values of srv_check_status before the first result: unknown, initializing, and started."""
 _FETCHES = {
     "host-header": "req.fhdr(host),field(1,:) -m reg -i",
     "http-header": "req.fhdr({}) -m reg -i",
@@ -67,11 +69,15 @@ def backend(pool: Pool) -> str:
 def with_new_servers_down(state: str, balancer: Balancer) -> str:
     """Add the servers that join a pool to the output of ``show servers state``, as down and not checked yet.
 
-    HAProxy would send them requests before their first check, which AWS does not.
+    HAProxy would send them requests before their first check, which AWS does not. A server whose first check is still
+    under way is down too: after a reload, HAProxy would take it for fully healthy.
     """
     rows = [line.split() for line in state.splitlines() if line.strip()]
     for pool in balancer.pools:
         known = {row[3]: row for row in rows if len(row) > 18 and row[1] == backend(pool)}
+        for row in known.values():
+            if row[10] in _NOT_CHECKED:
+                row[5] = row[12] = "0"
         for server in (server for server in pool.servers if known and server.name not in known):
             # srv_name, srv_addr, srv_op_state, srv_check_status, srv_check_result, srv_check_health and srv_port
             own = {3: server.name, 4: server.address, 5: "0", 10: "1", 11: "0", 12: "0", 18: str(server.port)}
