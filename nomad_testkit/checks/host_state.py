@@ -36,6 +36,8 @@ class Unit:
     active: str
     stays: bool
     """Whether it is meant to stay active: a timer, or a daemon that nothing starts on demand."""
+    is_daemon: bool = False
+    """Whether it runs a process from its own file, also if a socket has started it, as Docker's does."""
 
 
 def identity(host: Host, agent: AgentName) -> dict[str, Any]:
@@ -51,8 +53,10 @@ def units(host: Host) -> dict[str, Unit]:
         lasting = unit["Id"].endswith(".timer") or (
             unit["SubState"] == "running" and unit.get("Type") not in ("oneshot", "dbus")
         )
-        on_demand = unit.get("TriggeredBy") or unit.get("Transient") == "yes" or _ON_DEMAND.match(unit["Id"])
-        found[unit["Id"]] = Unit(unit["ActiveState"], lasting and not on_demand)
+        if unit.get("Transient") == "yes" or _ON_DEMAND.match(unit["Id"]):
+            lasting = False
+        is_daemon = lasting and unit["Id"].endswith(".service")
+        found[unit["Id"]] = Unit(unit["ActiveState"], lasting and not unit.get("TriggeredBy"), is_daemon)
     # Such a unit may be active for a moment before it fails.
     if (of_machines := set(filter(needs_a_machine, found))) and is_container(host):
         excuse(name for name in of_machines if found[name].active == "failed")

@@ -17,6 +17,8 @@ from nomad_testkit import Cluster, Settings
 from nomad_testkit.scenarios.jobs.verdicts import surviving
 from nomad_testkit.scenarios.reboot import hosts as reboots
 from nomad_testkit.scenarios.reboot.coming_back import not_tried
+from nomad_testkit.scenarios.reboot.next_boot import comparing_starts
+from nomad_testkit.suite.late_failures import failing_at_end
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 
 pytestmark = [pytest.mark.reboot, pytest.mark.nomad_needs("disruption", "shell")]
@@ -40,17 +42,22 @@ def test_clients_come_back(nomad_cluster: Cluster, nomad_settings: Settings, req
     leave_out(nomad_cluster, "reboot of", {}, len(clients))
     jobs = provided_jobs(request, nomad_cluster, nomad_settings)
     options = job_options(request, nomad_settings, jobs)
-    with surviving(nomad_cluster, "reboot", jobs, settle=nomad_settings.job_settle_time, options=options) as proved:
-        reboots.reboot_clients(nomad_cluster, clients, within=nomad_settings.heal_timeout)
+    with (
+        failing_at_end(request) as results,
+        surviving(nomad_cluster, "reboot", jobs, settle=nomad_settings.job_settle_time, options=options) as proved,
+    ):
+        with comparing_starts(nomad_cluster, clients, results):
+            reboots.reboot_clients(nomad_cluster, clients, within=nomad_settings.heal_timeout)
         proved.verify()
 
 
-def test_servers_come_back(nomad_cluster: Cluster, nomad_settings: Settings) -> None:
+def test_servers_come_back(nomad_cluster: Cluster, nomad_settings: Settings, request: pytest.FixtureRequest) -> None:
     servers = reboots.all_servers(nomad_cluster)
     spared = {host.name: why for host in servers if (why := reboots.spared(nomad_cluster, host))}
     leave_out(nomad_cluster, "reboot of", spared, len(servers))
     chosen = [host for host in servers if host.name not in spared]
-    reboots.reboot_servers(nomad_cluster, chosen, within=nomad_settings.heal_timeout)
+    with failing_at_end(request) as results, comparing_starts(nomad_cluster, chosen, results):
+        reboots.reboot_servers(nomad_cluster, chosen, within=nomad_settings.heal_timeout)
 
 
 @pytest.mark.nomad_needs("ec2")

@@ -23,6 +23,7 @@ from nomad_testkit.scenarios.actions.results import Action, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
 from nomad_testkit.scenarios.basics.supervisors import Supervised, reconnect
 from nomad_testkit.scenarios.basics.workload import LOST, RESTARTED, Workload
+from nomad_testkit.scenarios.reboot.next_boot import remember_starts
 from nomad_testkit.wait import Broken, Ok, Pending, causes_in
 
 IsWaived = Callable[[str, Host], bool]
@@ -56,6 +57,7 @@ def try_restarts(cluster: Cluster, *, is_waived: IsWaived = lambda *_: False) ->
     with ExitStack() as stack:
         for workload in workloads:
             stack.enter_context(workload.submitted())
+        remember_starts(hosts)
         results = _Restarts(cluster, workloads, is_waived).run(hosts)
         within = _AFTER_A_FAILURE if any(result.failed for result in results) else PATIENCE
         purges = [
