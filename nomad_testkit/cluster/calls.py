@@ -6,7 +6,7 @@ import http.client
 import shlex
 import socket
 import ssl
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from ipaddress import ip_address
@@ -64,9 +64,16 @@ def connect(caller: Host, address: str, port: int) -> str:
 
 def request(caller: Host, address: str, port: int, page: Page, *, timeout: float) -> Response:
     """Send a GET request from a host, to a port that has just accepted its `connect`. No redirect is followed."""
+    return request_by(caller.ssh.dial, address, port, page, timeout=timeout)
+
+
+def request_by(
+    dial: Callable[[str, int], socket.socket], address: str, port: int, page: Page, *, timeout: float
+) -> Response:
+    """Send a GET request over the connection that `dial` opens."""
     with closing(http.client.HTTPConnection(address, port)) as connection:
         try:
-            connection.sock = caller.ssh.dial(address, port)
+            connection.sock = dial(address, port)
             connection.sock.settimeout(timeout)
             if page.scheme == "https":
                 connection.sock = _unverified().wrap_socket(connection.sock)

@@ -35,6 +35,7 @@ from nomad_testkit.checks import (
 from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, has_client_before, probe_clients, probe_job
 from nomad_testkit.plugin.audit_hooks import warn_of
+from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.scenarios.actions import (
     require_enabled_drivers,
     try_calls,
@@ -43,7 +44,11 @@ from nomad_testkit.scenarios.actions import (
     try_tasks_as_nobody,
     try_writes_without_token,
 )
+from nomad_testkit.scenarios.balancers.services import Services
+from nomad_testkit.scenarios.balancers.verdicts import try_balancers
 from nomad_testkit.scenarios.jobs.verdicts import require_working
+from nomad_testkit.scenarios.sizes import missing_hosts
+from nomad_testkit.suite.late_failures import failing_at_end
 from nomad_testkit.suite.own_jobs import example_job_files, has_job_settings, job_options, provided_jobs
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
@@ -51,6 +56,7 @@ from nomad_testkit.targets.base import group_of
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.roles import AgentCounts
+    from nomad_testkit.results.result import Result
 
 TOPOLOGIES = ("colocated", "separate", "encrypted")
 
@@ -90,6 +96,11 @@ def test_it_forms(nomad_cluster: Cluster, sizes: AgentCounts) -> None:
         NoFailedMembers(),
         *([] if nomad_cluster.has("dedicated") else [EntryAnswers()]),
     )
+
+
+def test_it_has_the_requested_size(nomad_cluster: Cluster, request: pytest.FixtureRequest) -> None:
+    with failing_at_end(request) as results:
+        results += missing_hosts(nomad_cluster)
 
 
 @pytest.mark.nomad_needs("scaling-group")
@@ -158,19 +169,35 @@ def test_a_task_runs_as_nobody(nomad_cluster: Cluster, request: pytest.FixtureRe
 def test_the_examples_jobs_run(
     nomad_cluster: Cluster, nomad_settings: Settings, request: pytest.FixtureRequest
 ) -> None:
-    """The jobs of --nomad-jobs and of Terraform; else those at the top of the example; without any, a probe."""
+    """The jobs of --nomad-jobs and of Terraform; else those at the top of the example; without any, a probe.
+
+    The load balancers are tried while they run.
+    """
     own, files = provided_jobs(request, nomad_cluster, nomad_settings), example_job_files(nomad_cluster)
     # Without any setting, the example's own job files only have to run.
     if own and (has_job_settings(nomad_settings) or [job.file for job in own] != files):
         options = job_options(request, nomad_settings, own)
-        require_working(nomad_cluster, own, settle=nomad_settings.job_settle_time, options=options)
+        with failing_at_end(request) as results:
+            require_working(
+                nomad_cluster,
+                own,
+                settle=nomad_settings.job_settle_time,
+                options=options,
+                meanwhile=lambda events: results.extend(_balancers(request, nomad_cluster, Services(own, events))),
+            )
         return
-    with ExitStack() as stack:
+    with failing_at_end(request) as results, ExitStack() as stack:
         submissions = [nomad_cluster.submitted(file) for file in files] or [probe_job(nomad_cluster, "service")]
         jobs = [stack.enter_context(submission) for submission in submissions]
         # A periodic or parameterized job has no allocations: it is enough that Nomad has accepted it.
         if checks := [_outcome(job) for job in jobs if not job.launches]:
             nomad_cluster.require(*checks, within=STARTS)
+        results += _balancers(request, nomad_cluster, Services())
+
+
+def _balancers(request: pytest.FixtureRequest, cluster: Cluster, services: Services) -> list[Result]:
+    baseline = baseline_of(request.config)
+    return try_balancers(cluster, services, baseline.results if baseline else ())
 
 
 def _outcome(job: Job) -> BatchCompleted | AllocationsRunning:
@@ -229,13 +256,18 @@ def test_agents_serve_current_certificates(nomad_cluster: Cluster) -> None:
 
 @ANY_CLUSTER
 @pytest.mark.nomad_needs("consul")
-def test_everything_is_registered_in_the_one_consul_cluster(nomad_cluster: Cluster, sizes: AgentCounts) -> None:
+def test_everything_is_registered_in_the_one_consul_cluster(
+    nomad_cluster: Cluster, sizes: AgentCounts, request: pytest.FixtureRequest
+) -> None:
     nomad_cluster.require(
         ConsulAgents(),
         Registered("consul", sizes.consul_servers),
         Registered("nomad", sizes.nomad_servers),
         Registered("nomad-client"),
     )
+    if not nomad_cluster.has("nomad"):  # otherwise the test of the jobs has tried them
+        with failing_at_end(request) as results:
+            results += _balancers(request, nomad_cluster, Services())
 
 
 @ANY_CLUSTER

@@ -54,8 +54,10 @@ INSIDE = {
     "test_boot": "amis.inspection.defects scenarios.boot scenarios.boot.client substitutions plugin.session",
     "test_cluster": (
         "targets.base agents.agent scenarios.actions checks.entry plugin.audit_hooks "
-        "scenarios.jobs.verdicts suite.own_jobs targets.aws.scaling_groups"
+        "scenarios.jobs.verdicts suite.own_jobs targets.aws.scaling_groups plugin.baseline_hooks "
+        "scenarios.balancers.services scenarios.balancers.verdicts scenarios.sizes suite.late_failures"
     ),
+    "late_failures": "plugin.session results.of_errors results.result",
     "own_jobs": (
         "downloads.agents.versions scenarios.jobs.options scenarios.jobs.outcome "
         "scenarios.jobs.sources plugin.topologies provision.terraform.jobs jobs.search"
@@ -73,7 +75,10 @@ INSIDE = {
     "test_faults": "checks.per_agent suite.own_clusters",
     "test_linearizability": "suite.own_clusters",
     "test_operations": "suite.own_clusters",
-    "test_reboot": "scenarios.reboot scenarios.reboot.coming_back scenarios.jobs.verdicts suite.own_jobs",
+    "test_reboot": (
+        "scenarios.reboot scenarios.reboot.coming_back scenarios.jobs.verdicts suite.own_jobs "
+        "scenarios.reboot.next_boot suite.late_failures"
+    ),
     "test_rollout": (
         "scenarios.rollout.rehearsal scenarios.rollout.change suite.own_clusters suite.own_jobs baseline.acceptance "
         "plugin.baseline_hooks plugin.judging plugin.session scenarios.rollout.upgrade plugin.review_hooks "

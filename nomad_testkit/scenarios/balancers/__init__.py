@@ -1,0 +1,1 @@
+"""Show that requests get through the load balancers of a deployment."""

@@ -1,0 +1,112 @@
+"""What a look at a load balancer's route means, with and without a last good night."""
+
+from dataclasses import replace
+from datetime import date
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from nomad_testkit.cluster.calls import Response
+from nomad_testkit.events import CheckEvent, JobEvent
+from nomad_testkit.results.of_events import of_check, of_job
+from nomad_testkit.results.result import PASSED
+from nomad_testkit.results.verdict import Verdict, judge
+from nomad_testkit.scenarios.balancers import verdicts
+from nomad_testkit.scenarios.balancers.diagnosis import Kind, Obstacle, diagnose
+from nomad_testkit.scenarios.balancers.observation import Member, Observation
+from nomad_testkit.scenarios.balancers.routes import CLASSIC, Balancer, HealthCheck, Pool, Route
+from nomad_testkit.scenarios.balancers.services import Services
+from nomad_testkit.scenarios.jobs.sources import JobFile
+
+POOL = Pool("web", "HTTP", 80, HealthCheck("HTTP", 80, "/healthz?key=hunter2", seconds=300))
+ROUTE = Route("HTTP", 80, POOL)
+UP = Member(80, True, "clients-0", listens=True, check=Response())
+IDLE = Member(80, False, "clients-1")
+GOOD = Observation([UP, IDLE], direct=Response(200), scheme="http", through=Response(200))
+
+
+def down(**facts: Any) -> Observation:
+    return Observation([IDLE, replace(UP, is_healthy=False, **facts)])
+
+
+def night(
+    seen: Observation, last: Verdict | None = None, route: Route = ROUTE, *, embedded: bool = True, **jobs: str
+) -> Verdict:
+    files, rows = [], []
+    for job, port in (("web", 80), ("other", 9000)):
+        files.append(JobFile(Path(job), spec={"TaskGroups": [{"Networks": [{"ReservedPorts": [{"Value": port}]}]}]}))
+        state = jobs.get(job, "works")
+        rows.append(JobEvent("nt-1", job, job, "", "", state, "why", failed=state == "fails"))
+    earlier = last.remembered if last else ()
+    balancer, services = Balancer("aws_elb.web", CLASSIC, [route]), Services(files, rows)
+    passed = {one.id for one in earlier if one.outcome == PASSED}
+    events: list[CheckEvent] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(verdicts, "emit", events.append)
+        trial = verdicts.Trial("nt-1", balancer, route, services, passed, embedded)
+        results = trial.conclude(seen, diagnose(balancer, route, seen, services.ports))
+    results += [one for some in (*map(of_check, events), *map(of_job, rows)) for one in some]
+    return judge((), results, earlier, (), date.min)
+
+
+@pytest.mark.parametrize(
+    ("seen", "cause", "is_certain"),
+    [
+        (down(check=Response(404)), "the health check HTTP:80/healthz gets 404, so no host is in service", True),
+        (down(check_rule="no rule"), "a security group or network ACL drops the health check", True),
+        (down(check=Response(200)), "the health check HTTP:80/healthz passes only on the host itself", True),
+        (Observation(is_detached=True), "no host is registered, although hosts serve port 80", True),
+        (Observation([replace(UP, traffic_rule="no rule")]), "a security group or network ACL closes", True),
+        (replace(GOOD, scheme="https"), "the hosts' port 80 speaks HTTPS and gets HTTP", True),
+        (down(check=Response(503)), "the health check HTTP:80/healthz gets 503", False),
+        (Observation([IDLE]), "nothing listens on the hosts' port 80", False),
+        (Observation(), "no host is registered", False),
+        (replace(GOOD, is_closed=True), "the balancer's security groups admit nobody", False),
+        (replace(GOOD, through=Response(502)), "a request gets 502", False),
+        (replace(GOOD, members=[UP, replace(IDLE, is_in_zone=False)]), "hosts are in a zone", False),
+    ],
+)
+def test_a_broken_route_fails_with_its_cause(seen: Observation, cause: str, is_certain: bool) -> None:
+    (failure,) = night(seen, night(GOOD)).failures
+    assert failure.cause.startswith(cause)
+    assert "hunter2" not in repr(failure)
+    assert night(seen).passed != is_certain
+    assert night(seen, night(seen)).passed != is_certain
+
+
+@pytest.mark.parametrize(
+    ("seen", "route"),
+    [
+        pytest.param(replace(GOOD, members=[UP]), ROUTE, id="fewer hosts"),
+        pytest.param(replace(GOOD, through=None), ROUTE, id="only the office is admitted"),
+        pytest.param(replace(GOOD, direct=Response(500), through=Response(500)), ROUTE, id="the job's own error"),
+        pytest.param(Observation([IDLE]), replace(ROUTE, port=81), id="a new listener without a job"),
+    ],
+)
+def test_harmless_changes_pass(seen: Observation, route: Route) -> None:
+    assert night(seen, night(GOOD), route).passed
+
+
+def test_a_listener_to_a_wrong_port_fails_at_once() -> None:
+    route = replace(ROUTE, pool=replace(POOL, port=8080))
+    assert not night(Observation([replace(UP, port=8080, listens=False)]), route=route).passed
+
+
+@pytest.mark.parametrize(
+    ("seen", "jobs", "subjects"),
+    [
+        (Observation([IDLE]), {"web": "fails"}, {"web"}),
+        (Observation([IDLE]), {"web": "not judged"}, {"web"}),
+        (down(check=Response(502)), {"other": "fails"}, {"other"}),
+        (down(check=Response(404)), {"other": "fails"}, {"other", "load-balancer: aws_elb.web"}),
+    ],
+)
+def test_a_failed_job_is_the_one_failure(seen: Observation, jobs: dict[str, Any], subjects: set[str]) -> None:
+    assert {one.subject for one in night(seen, night(GOOD), **jobs).failures} == subjects
+
+
+def test_neither_a_slow_check_on_aws_nor_an_absent_service_is_awaited() -> None:
+    trial = verdicts.Trial("nt-1", Balancer("a", CLASSIC, [ROUTE]), ROUTE, Services(), (), is_embedded=False)
+    assert [trial.patience(Obstacle(kind, "")) for kind in (Kind.RISING, Kind.ABSENT)] == [0, 0]
+    assert night(down(check=Response(200)), night(GOOD), embedded=False).passed
