@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 _TERM = re.compile(r"""(?:<[^<>]+>|[^\s"'{}\[\],=:])(?:<[^<>]+>|[^\s"'{}\[\],=])*""")
 """A name or a value, without the punctuation around it."""
-_AFTER_A_NAME = re.compile(r"""["']? *[=:{]""")
+_AFTER_A_NAME = re.compile(r"""["']? *(=|:|(?<!\$)\{)""")
 _CHECKSUM = re.compile(r" \(checksum \w+\)")
 _MOST_PAIRED = 40
 """With more lines the text was rewritten, and similar lines are a coincidence."""
@@ -96,9 +96,10 @@ def _name_before(terms: Sequence[re.Match[str]]) -> str:
 
 
 def _is_name(term: re.Match[str]) -> bool:
-    return bool(_AFTER_A_NAME.match(term.string, term.end()))
+    return term[0].endswith(":") or bool(_AFTER_A_NAME.match(term.string, term.end()))
 
 
 def _text_of(terms: Sequence[re.Match[str]]) -> str:
     """Return the part of a line with some terms. Its quotes are left out, since it may begin between two."""
-    return terms[0].string[terms[0].start() : terms[-1].end()].replace('"', "") if terms else ""
+    text = terms[0].string[terms[0].start() : terms[-1].end()] if terms else ""
+    return re.sub(r'" *: *', " = ", text).replace('"', "")

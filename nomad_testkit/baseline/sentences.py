@@ -17,6 +17,8 @@ from nomad_testkit.words import in_a_row
 if TYPE_CHECKING:
     from nomad_testkit.baseline.difference import Difference
 
+THE_ROLE = "the role "
+"""Begins a sentence about a permission, in which "on" stands before its resources."""
 _SWITCHES = {
     r"units: (.+)": "{0} is {now} active",
     r"errors (.+): a failure": "{0} {now} fails",
@@ -126,6 +128,8 @@ def with_places(sentence: str, places: Sequence[str]) -> str:
     """
     if not (hosts := hosts_among(places)):
         return sentence
+    if sentence.startswith(THE_ROLE):
+        return f"{THE_ROLE}of {in_a_row(hosts)} {sentence.removeprefix(THE_ROLE)}"
     statement, colon, explanation = sentence.partition(": ")
     return f"{statement} on {in_a_row(hosts)}{colon}{explanation}"
 

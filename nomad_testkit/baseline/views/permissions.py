@@ -16,6 +16,7 @@ from itertools import chain
 from typing import Any
 
 from nomad_testkit.baseline.record import Facts
+from nomad_testkit.baseline.sentences import THE_ROLE
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.views.delta import Delta, items_of
 from nomad_testkit.baseline.views.rules import Doubt, Names, Role, Rule
@@ -146,15 +147,15 @@ def _compare(old: Facts, new: Facts) -> list[Delta]:
 def _sentence(delta: Delta, lost: Sequence[AccessRequest], old: Role, new: Role) -> str:
     """Tell what has become of one action; `lost` are the lost requests of all."""
     if delta.old is True:
-        return f"the role's conditions for {delta.key} have changed, and allow no less"
+        return f"{THE_ROLE}has other conditions for {delta.key}, which allow no less"
     own = _most_general([one for one in lost if one.action == delta.key])
     if delta.old and not own:
-        return f"the role may have lost {delta.key}: it was {delta.old}, and is {delta.new or 'not allowed'} now"
+        return f"{THE_ROLE}may have lost {delta.key}: it was {delta.old}, and is {delta.new or 'not allowed'} now"
     clauses = [_fate(one, old, new) for one in own]
     if delta.new and not str(delta.new).startswith("denied"):
         clauses.append(f"now allows {delta.key} {str(delta.new).removeprefix('allowed ')}")
     warning = f" ({delta.detail})" if delta.detail else ""
-    return f"the role {', and '.join(dict.fromkeys(clauses))}{warning}"
+    return f"{THE_ROLE}{', and '.join(dict.fromkeys(clauses))}{warning}"
 
 
 def _fate(lost: AccessRequest, old: Role, new: Role) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference, statements
@@ -21,7 +21,7 @@ _OF_HOSTS = re.compile(
 _MOST_PACKAGES = 4
 
 
-def change_lines(changes: Iterable[Difference], losses: Sequence[Difference], groups: Collection[str]) -> Iterator[str]:
+def change_lines(changes: Sequence[Difference], losses: Sequence[Difference], groups: Collection[str]) -> Iterator[str]:
     """Yield the lines. The `losses` have their own, and `groups` are all groups of hosts."""
     edits = list(without_repeats(changes, losses))
     for origin in Origin:

@@ -50,7 +50,7 @@ def changed(example: ExampleSummary) -> Iterator[Remark]:
     losses = news.differences_of([*run.verdict.failures, *(result for result, _ in run.verdict.accepted)])
     states = [state for cluster in report.clusters for state in cluster.states]
     groups = {host["group"] for state in states for host in state.get("hosts", ())}
-    for line in change_lines((one for one in changes if one not in mentioned), losses, groups):
+    for line in change_lines([one for one in changes if one not in mentioned], losses, groups):
         yield Remark("changed", line, "")
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference
@@ -16,11 +16,12 @@ from nomad_testkit.baseline.record import CONFIG, JOBS, LIMITS, METRICS, NODE, R
 from nomad_testkit.baseline.sentences import attributes_of, edits_in_file, edits_of, values_of, with_edits
 from nomad_testkit.baseline.views.resources import type_of
 from nomad_testkit.nightly.output.origins import Origin, origin_of
+from nomad_testkit.redaction.words import words
 
 _AGENTS = ("nomad", "consul")
 _UNIT = re.compile(r"[\w@.-]+\.(?:service|timer|socket|mount|path)\b")
 _PATH = re.compile(r"(?<!\S)/\S+")
-_IN_ANY_NAME = {"the", "of", "in", "is", "a", "to", "s", "aws", "module", "this", "etc", "nomad", "consul", "default"}
+_IN_ANY_NAME = words("a added aws consul default etc from in is module nomad of part removed s the this to variable")
 _NO_VALUE = {"true", "false", "set", "empty", "hidden", "null"}
 _GRANTED = {
     "security_group": r"(?<=_port)[ =]+(\d+)|(\d+\.\d+\.\d+\.\d+)",
@@ -29,16 +30,18 @@ _GRANTED = {
 """By a part of a resource's type, the terms by which a changed grant tells all that matters of its edit."""
 
 
-def without_repeats(changes: Iterable[Difference], losses: Sequence[Difference]) -> Iterator[Difference]:
+def without_repeats(changes: Sequence[Difference], losses: Sequence[Difference]) -> Iterator[Difference]:
     """Yield the changes that neither a loss nor a clearer change tells; of a file or list, only the untold edits."""
     told = list(losses)
-    things = {thing for one in losses for thing in _things_of(one)}
-    for one in sorted(changes, key=lambda one: (not one.package, origin_of(one))):
-        others = [other for other in told if origin_of(other) != origin_of(one) or other.is_loss]
-        if not _is_part_of(one, things) and (rest := _untold(one, others)):
-            told.append(rest)
-            yield rest
-        things |= _things_of(one)
+    of_packages = [one for one in changes if one.package]
+    things = {thing for one in (*losses, *of_packages) for thing in _things_of(one)}
+    for origin in Origin:
+        # One view sees an edit once for each group of hosts, and these share a line.
+        own = [one for one in changes if origin_of(one) == origin]
+        untold = [rest for one in own if not _is_part_of(one, things) and (rest := _untold(one, told))]
+        yield from untold
+        told += untold
+        things.update(*map(_things_of, own))
 
 
 def _things_of(one: Difference) -> set[str]:
@@ -72,8 +75,7 @@ def _is_part_of(one: Difference, things: set[str]) -> bool:
         return comes_or_goes and f"job {job}" in things
     if kind == LIMITS and f"{whose}.service" in things:
         return True
-    # The same unit on another group of hosts is no repeat.
-    return origin == Origin.EFFECT and not things.isdisjoint(_units_and_paths(f"{whose} {one.key}"))
+    return not things.isdisjoint(_units_and_paths(f"{whose} {one.key}"))
 
 
 def _units_and_paths(text: str) -> set[str]:

@@ -4,22 +4,26 @@ import subprocess
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 from judged_nights import closing_lines, facts, judged_night
 
 from nomad_testkit.baseline.difference import Difference
+from nomad_testkit.baseline.record import Record
+from nomad_testkit.bundled_suites import JOBS_TEST
+from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.repository import traced
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output.files import write_outputs
-from nomad_testkit.nightly.revisions.revision import Revision
+from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.session import launcher
 from nomad_testkit.report.closing import Culprit
 from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, TestRecord
 from nomad_testkit.report.page import render
 from nomad_testkit.results.acceptances import Accepted, utc_today
-from nomad_testkit.results.result import DEFECT, FAILED, Result
+from nomad_testkit.results.result import DEFECT, FAILED, JOB, PASSED, Result
 from nomad_testkit.results.verdict import judge
 from nomad_testkit.substitutions import of_stand_in
 
@@ -132,6 +136,54 @@ def test_a_cause_does_not_end_where_its_subject_begins(cause: str, details: str,
 def test_a_stand_in_is_blamed_only_for_what_an_image_can_cause(failure: Result, is_blamed: bool) -> None:
     (line,) = (one for one in closing_lines(night_with(failure, substituted=of_stand_in("Debian"))) if "Debian" in one)
     assert line.startswith("this failed on a stand-in") == is_blamed
+
+
+@pytest.mark.parametrize(
+    ("job", "is_new_stand_in", "is_blamed"), [("api", False, False), ("new", False, True), ("api", True, True)]
+)
+def test_a_stand_in_is_not_blamed_for_what_worked_on_it(job: str, is_new_stand_in: bool, is_blamed: bool) -> None:
+    night = night_with(Result(JOB, job, FAILED, "it crashes"), substituted=of_stand_in("Debian"))
+    earlier = Baseline(suites=Record({}, results=[Result(JOB, "api", PASSED)]))
+    night.first.start = replace(night.first.start, baseline=earlier)
+    night.first.candidate = replace(night.first.candidate, is_on_stand_in=is_new_stand_in)
+    assert any(line.startswith("this failed on a stand-in") for line in closing_lines(night)) == is_blamed
+
+
+def with_report(night: Night, **fields: Any) -> Night:
+    night.first.tested = launcher.Tested(0, replace(night.first.report, **fields))
+    return night
+
+
+def test_both_clusters_share_a_substitution() -> None:
+    asked = ("ami-0000000a", "ami-0000000b")
+    lines = [f"the image under test, {own}, stands in for {one}" for own in ("ami-1", "ami-2") for one in asked]
+    assert facts(with_report(night_with(), substitutions=lines))["substitutions"] == lines[2:]
+
+
+@pytest.mark.parametrize(
+    ("states", "reservation"),
+    [
+        (["works", "not judged"], ""),
+        (["not judged", "not judged"], ", but none of your 2 jobs was judged"),
+        ([], ", but none of your jobs was judged (see nomad_jobs)"),
+    ],
+)
+def test_the_first_line_says_that_no_job_was_judged(states: list[str], reservation: str) -> None:
+    jobs = [JobEvent("nt-1", f"job{number}", "", "", "", state, "") for number, state in enumerate(states)]
+    night = with_report(night_with(), jobs=jobs, tests=(TestRecord("a", "passed", subject=JOBS_TEST),))
+    assert closing_lines(night)[0].partition(";")[0] == f"passed: 1 test found no failure{reservation}"
+
+
+def test_a_job_that_has_failed_is_not_untested() -> None:
+    rows = [JobEvent("nt-1", name, "", "", "", "not judged", "") for name in ("api", "gpu")]
+    assert "not tested: 1 of 2 jobs: gpu" in closing_lines(
+        with_report(night_with(Result(JOB, "api", FAILED)), jobs=rows)
+    )
+
+
+def test_a_failure_fits_into_two_rows() -> None:
+    failures = [defect(name, f"{name}{'x' * 400}") for name in "abcdef"]
+    assert max(map(len, closing_lines(night_with(*failures)))) <= 240
 
 
 def test_a_night_may_pass_without_a_build_or_a_test(monkeypatch: pytest.MonkeyPatch) -> None:
