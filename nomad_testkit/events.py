@@ -123,6 +123,9 @@ class JobEvent:
     """Whether other hosts reach each of its ports; empty after a change, which requires that itself."""
     extent: int = 1
     """If it fails, how many of its allocations or ports do."""
+    reason: str = ""
+    """The core of `cause`, if it has failed; also if that is not judged, since it may be the test's fault."""
+    has_crashed: bool = False
 
     @property
     def is_judged(self) -> bool:

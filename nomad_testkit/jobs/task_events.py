@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from itertools import takewhile
 from typing import Any
@@ -50,6 +51,22 @@ def last_event(alloc: Mapping[str, Any], group: Mapping[str, Any]) -> str:
     # No task has started, for example while the allocation's network is created.
     described = str(alloc.get("ClientDescription") or "")
     return described if alloc.get("ClientStatus") == "failed" else ""
+
+
+def crash_reason(event: str, output: str) -> str:
+    """Shorten the result of `last_event`, and put first what the task wrote if the event has only its exit code.
+
+    >>> crash_reason("task t: Terminated: Exit Code: 127", "/bin/sh: 1: sweep: not found")
+    'sweep: not found (exit code 127)'
+    """
+    text = re.sub(r"^task .+?: (Terminated: )?", "", event)
+    if exited := re.fullmatch(r'Exit Code: (\d+)(, Exit Message: "Docker container exited [^"]*")?', text):
+        output = re.sub(r"^\S*sh: (line )?\d+: ", "", output)
+        return f"{output} (exit code {exited[1]})" if output else f"exit code {exited[1]}, without any output"
+    if "Failed Validation" in text:  # its first errors only introduce the last one
+        return text.rpartition("* ")[2]
+    text = re.sub(r"rpc error: code = \w+ desc = ", "", text)
+    return f"{text}; it wrote: {output}" if output else text
 
 
 def _stopped_by_nomad(events: Sequence[Mapping[str, Any]], end: Mapping[str, Any]) -> bool:

@@ -8,8 +8,10 @@ from nomad_testkit.events import CheckEvent, JobEvent
 from nomad_testkit.results.items import items_of_clauses
 from nomad_testkit.results.result import CHECK, FAILED, JOB, NOT_JUDGED, PASSED, Outcome, Result, id_of
 from nomad_testkit.results.values import value_of
+from nomad_testkit.words import cut_middle
 
 _OUTCOMES: Mapping[str, Outcome] = {"works": PASSED, "fails": FAILED, "not judged": NOT_JUDGED}
+_WIDTH = 194
 
 
 def of_check(event: CheckEvent) -> list[Result]:
@@ -29,17 +31,24 @@ def of_job(event: JobEvent) -> list[Result]:
         # Even a count of 1 is written, or the item would pass for a sentence of release 0.7, which covers any.
         values = tuple(f"{when}: {item} (count <{event.extent} +0%>)" for item in items)
         sentences = tuple(f"{when}: {failure}" for failure in failures)
-        cause = f"the job {event.job} fails {when}: {event.cause}"
-        return [Result(JOB, event.job, FAILED, cause, values=values, sentences=sentences)]
+        cause = _sentence(event, "crashes" if event.has_crashed else "fails")
+        details = "" if event.cause in cause else event.cause
+        return [Result(JOB, event.job, FAILED, cause, values=values, details=details, sentences=sentences)]
     outcome = _OUTCOMES[event.after]
     cause = "" if outcome == PASSED else event.cause
     if not event.change:
-        return [Result(JOB, event.job, outcome, cause)]
+        verb = "now crashes" if event.has_crashed else "no longer works here"
+        return [Result(JOB, event.job, outcome, cause, as_regression=_sentence(event, verb) if event.reason else "")]
     # A rollout begins on the old AMI, on which tonight's job need not work.
     has_no_start = event.change == "rollout" and event.before != "works"
     if has_no_start or event.runs_only_once or not event.file:
         return []
     return [Result(CHECK, f"the job {event.job} {when}", outcome, cause, follows=(id_of(JOB, event.job),))]
+
+
+def _sentence(event: JobEvent, verb: str) -> str:
+    when = f" after the {event.change}" if event.change else ""
+    return cut_middle(f"job {event.job} {verb}{when}: {event.reason or event.cause}", _WIDTH)
 
 
 def _items(failure: str, cause: str) -> tuple[str, ...]:

@@ -77,6 +77,8 @@ class Result:
     """Its values as release 0.7 stored them, if they differ."""
     needs_items: bool = False
     """Whether `sentences` also fit a much worse failure, so that an acceptance of them does not count."""
+    as_regression: str = ""
+    """For a failure that is not judged since it may be the test's fault: its cause if the subject has passed before."""
 
     @property
     def masked_values(self) -> tuple[str, ...]:

@@ -82,7 +82,7 @@ def judge(
 
     objections = [one for one in tonight if one.outcome == FAILED]
     unjudged = _less_judged(tonight, before)
-    objections += [_no_longer_judged(one) for one in unjudged if not one.excuse]
+    objections += [_no_longer_judged(one, before[one.id]) for one in unjudged if not one.excuse]
     if has_seen_all:
         objections += [_gone(one) for one in earlier if one.id not in results and _is_expected_again(one)]
     objections = _without_consequences(objections)
@@ -143,14 +143,23 @@ def _is_expected_again(earlier: Result) -> bool:
     return earlier.kind in _EXPECTED_AGAIN and earlier.outcome != FAILED
 
 
-def _no_longer_judged(result: Result) -> Result:
-    cause = f"{result.kind}s: {result.subject} was judged before, and no longer is: {result.cause}"
+def _no_longer_judged(result: Result, earlier: Result) -> Result:
+    cause = f"{_named(result)} can no longer be tested: {result.cause}"
+    if result.as_regression and earlier.outcome != FAILED:
+        cause = result.as_regression
+        result = replace(result, details=f"{result.cause}\n{result.details}".strip())
     return replace(result, cause=cause, remedy=LOSS_REMEDY, values=(NOT_JUDGED,), sentences=(), is_loss=True)
 
 
 def _gone(earlier: Result) -> Result:
-    cause = f"{earlier.kind}s: {earlier.subject} passed before, and is gone"
-    return Result(earlier.kind, earlier.subject, NOT_JUDGED, cause, LOSS_REMEDY, (GONE,), is_loss=True)
+    cause = f"{_named(earlier)} is no longer among the {earlier.kind}s that run; it passed before"
+    return Result(
+        earlier.kind, earlier.subject, NOT_JUDGED, cause, LOSS_REMEDY, (GONE,), follows=earlier.follows, is_loss=True
+    )
+
+
+def _named(result: Result) -> str:
+    return result.subject if result.kind == CHECK else f"{result.kind} {result.subject}"
 
 
 def _as_failure(objection: Result) -> Result:

@@ -29,6 +29,7 @@ def test_a_job_that_no_longer_works_fails_by_name_and_that_of_another_is_left_al
             with pytest.raises(CheckFailed, match=r"^the job report fails after the change: .*cannot open the queue"):
                 proved.verify()
         taken = nomad_cluster.nomad.job("taken")
+    assert rows["report"].reason.startswith("cannot open the queue")
     assert (taken["Version"], taken["Stop"]) == (0, False)
     assert states(rows) == {"report": ("works", "fails"), "once": ("works", "works"), "taken": ("not judged",) * 2}
     assert not [one for one in nomad_cluster.nomad.get("/v1/jobs") if one["ID"].partition("/")[0] in jobs]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -17,6 +18,8 @@ _ONE_CRASH = 10.0
 """Seconds within which crashes count as one: a task may exit a few times while it waits for something."""
 _MUCH_SHORTER = 5
 """A task that exits with 0 after a run that is so many times shorter than before has not done its work."""
+_INVALID = re.compile(r"task .+?: Failed Validation")
+_CANNOT_EXECUTE = re.compile(r"task .+?: Terminated: Exit Code: 12[67]\b")
 
 
 def without_intended_exits(alloc: ParsedAllocation, before: Outcome | None) -> ParsedAllocation:
@@ -36,6 +39,7 @@ class Crashes:
         self._ends: Counter[str] | None = None
         """How often the tasks of each allocation and its predecessors have ended unasked."""
         self._times: dict[str, list[float]] = {}
+        self._is_invalid = self._cannot_execute = False
 
     @property
     def count(self) -> int:
@@ -45,6 +49,9 @@ class Crashes:
     @property
     def are_too_many(self) -> bool:
         """Whether the job is given up."""
+        # Another job may install a missing binary, so that needs a crash since the last one came up.
+        if not self._before and (self._is_invalid or (self._cannot_execute and self.count)):
+            return True
         return self.count >= CRASHES + (self._before.crashes if self._before else 0)
 
     def forgive(self) -> None:
@@ -53,6 +60,10 @@ class Crashes:
 
     def note(self, state: JobState, now: float) -> bool:
         """Count what has happened since the last call, and return whether any task has ended."""
+        down = [alloc for alloc in state.allocations if not (alloc.running or alloc.complete)]
+        hopeless = down if len(down) == len(state.allocations) else []
+        self._is_invalid = any(alloc.status == "failed" and _INVALID.match(alloc.event) for alloc in hopeless)
+        self._cannot_execute = any(alloc.restarts > 1 and _CANNOT_EXECUTE.match(alloc.event) for alloc in hopeless)
         ends, asked, unwatched = Counter[str](), set[str](), set[str]()
         for alloc in state.allocations:
             slot = f"{alloc.name} {alloc.node_id}" if state.everywhere else alloc.name

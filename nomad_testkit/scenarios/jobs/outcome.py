@@ -47,3 +47,6 @@ class Outcome:
     """How many of its allocations or ports fail."""
     ports: frozenset[str] = frozenset()
     """One name for each port that it listens on."""
+    reason: str = ""
+    """Why it has failed, without the states of its allocations; empty if `seen` says no more than that."""
+    has_crashed: bool = False

@@ -19,6 +19,7 @@ from nomad_testkit.checks.scheduling import awaits_scheduler, judge_state, why_n
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.check import seen_in
 from nomad_testkit.errors import AgentApiError, HostError
+from nomad_testkit.jobs.task_events import crash_reason
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.values import digest, value_of
@@ -260,6 +261,7 @@ class Proof:
                 seen = f"{alloc.name} on {alloc.node}: {why}"
                 extent = count_unhealthy(self.job, state.running, instances)
                 self._falls_short(seen, now, stuck=status.get("Healthy") is False, extent=extent)
+                self.outcome = replace(self.outcome, reason=why)
                 if not alloc.intended_exits.restarts:  # after each of those its checks fail for a moment
                     self._up_since = None
                 return False
@@ -320,6 +322,8 @@ class Proof:
     def conclusion(self) -> Outcome:
         """Return the outcome; that of a failure has what its task wrote."""
         seen = self.outcome.seen
+        if self.outcome.state == NOT_JUDGED:
+            return replace(self.outcome, reason=self._why_down())
         if self.outcome.state != FAILS:
             return self.outcome
         if self._state and self.cluster.has("embedded") and (busy := why_too_busy(self._state, seen)):
@@ -327,12 +331,33 @@ class Proof:
         failure = self._how_it_fails()
         if self._crashes.count >= CRASHES:
             seen = f"it keeps crashing: {seen}"
+        written = ""
         with suppress(AgentApiError):
             for output in failed_outputs(self.job.nomad, self.job.allocations())[:1]:
+                written = output.cause
                 seen += f"; its task {output.task} wrote: {output.cause}"
                 failure += f" (output {digest(value_of(output.cause))})"
         extent = max(self.outcome.extent, _count_failing(self._state) if self._state else 0)
-        return Outcome(FAILS, seen, failures=(failure,), extent=extent)
+        crash = self._last_crash()
+        reason = crash_reason(crash, written) if crash else self.outcome.reason or self._why_down()
+        return Outcome(FAILS, seen, failures=(failure,), extent=extent, reason=reason, has_crashed=bool(crash))
+
+    def _last_crash(self) -> str:
+        """Return the event of the latest crash; empty if the job has recovered, and fails for another reason."""
+        if self._state is None:
+            return ""
+        is_down = not all(alloc.running for alloc in _unfinished(self._state)) or not self._state.running
+        crashed = [one for one in self._state.allocations if one.event and (one.restarts or one.status == "failed")]
+        if crashed and (is_down or self._crashes.count >= CRASHES):
+            return max(crashed, key=lambda alloc: alloc.changed_at).event
+        return ""
+
+    def _why_down(self) -> str:
+        """Return why the job has no place, or what a task waits for, if that is a part of what was seen."""
+        if self._state is None:
+            return ""
+        events = [alloc.event for alloc in _unfinished(self._state) if not alloc.running]
+        return next((why for why in (why_no_place(self._state), *events) if why and why in self.outcome.seen), "")
 
     def _how_it_fails(self) -> str:
         """A task's event is the same in each round of a crash loop, whereas the job's state is not."""

@@ -13,6 +13,7 @@ from nomad_testkit.jobs.lookups import looked_up_services
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.results.of_events import of_job
+from nomad_testkit.results.result import Result
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.words import cut_middle
@@ -94,6 +95,8 @@ class Row:
             runs_only_once=self.runs_only_once,
             failures=last.failures,
             extent=last.extent,
+            reason=line(last.reason),
+            has_crashed=last.has_crashed,
             reached={}
             if change
             else {
@@ -108,17 +111,19 @@ def in_waves(rows: Sequence[Row]) -> tuple[list[Row], list[Row]]:
     return [row for row in rows if not row.waits_for_services], [row for row in rows if row.waits_for_services]
 
 
-def require_none_failed(events: Sequence[JobEvent], when: str) -> None:
-    """Raise CheckFailed with each job that has failed."""
+def require_none_failed(events: Sequence[JobEvent], when: str, others: Sequence[Result] = ()) -> None:
+    """Raise CheckFailed with each job that has failed, and with some other failures."""
     __tracebackhide__ = True
     failed = [event for event in events if event.failed]
-    if not failed:
+    if not (failed or others):
         return
-    lines = [f"the job {failed[0].job} fails {when}: {failed[0].cause}"]
+    lines = [f"the job {event.job} fails {when}: {event.cause}" for event in failed]
     if len(failed) > 1:
         lines = [f"{len(failed)} jobs fail {when}: {', '.join(event.job for event in failed)}"]
         lines += [f"- {event.job}: {event.cause}" for event in failed]
-    raise with_results(CheckFailed("\n".join(lines)), [result for event in failed for result in of_job(event)])
+    lines += [one.cause for one in others]
+    results = [result for event in failed for result in of_job(event)]
+    raise with_results(CheckFailed("\n".join(lines)), [*results, *others])
 
 
 def require_share_judged(events: Sequence[JobEvent], percent: float) -> None:

@@ -17,6 +17,7 @@ from nomad_testkit.jobs.lookups import data_missed_in, data_read_by, looked_up_s
 from nomad_testkit.operations.rollout.blame import blamed
 from nomad_testkit.scenarios.jobs import outages, prerequisites, stopped
 from nomad_testkit.scenarios.jobs.excuses import missing_dependencies
+from nomad_testkit.scenarios.jobs.limits import exceeded_limits
 from nomad_testkit.scenarios.jobs.markers import Markers
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
@@ -36,6 +37,8 @@ logger = logging.getLogger(__name__)
 ROLLOUT = "rollout"
 """The change that drains hosts and replaces them."""
 _DEFAULTS = JobOptions()
+_FAILED: dict[tuple[str, str], tuple[JobFile, JobOptions, Outcome]] = {}
+"""By run and name, the jobs that have failed in this process without any change of their cluster."""
 
 
 class ProvedJobs:
@@ -141,6 +144,9 @@ class ProvedJobs:
             return Outcome(NOT_JUDGED, "it runs only once, and a connected cluster may have had that run")
         if row.runs_only_once and prerequisites.has_happened(self._cluster, _only_run(row)):
             return Outcome(WORKS, "it runs only once, and has worked on this cluster before")
+        known = _FAILED.get((self._cluster.run_id, row.submission.name))
+        if self._change and known and known[:2] == (row.submission.source, self._options):
+            return known[2]  # a change is judged only by the jobs that work
         if self._may_fill_in:
             prerequisites.provide_namespace(self._cluster, spec.get("Namespace") or "default", self._stack)
             self._data.fill(row.submission.name, data_read_by(spec))
@@ -196,12 +202,18 @@ class ProvedJobs:
             excuses.append(f"with a placeholder for {placeholders}")
             if state != FAILS:
                 row.notes.append(f"it has a placeholder for {placeholders}")
-        if state == FAILS:
-            excuses += missing_dependencies(self._cluster, spec, unjudged)
+        missing = missing_dependencies(self._cluster, spec, unjudged) if state == FAILS else []
+        excuses += missing
         if state == FAILS and excuses:
-            row.before = Outcome(NOT_JUDGED, f"{' and '.join(excuses)}, {seen}")
+            reason = ", ".join([row.before.reason or seen, *missing])
+            seen = f"{' and '.join(excuses)}, {seen}"
+            row.before = Outcome(NOT_JUDGED, seen, reason=reason, has_crashed=row.before.has_crashed)
         elif state == NOT_JUDGED and self._cluster.has("dedicated") and (remedy := self._data.remedy(spec, seen)):
             row.notes.insert(0, remedy)
+        key = self._cluster.run_id, row.submission.name
+        _FAILED.pop(key, None)
+        if state == FAILS and row.submission.source and not self._change:
+            _FAILED[key] = row.submission.source, self._options, row.before
 
     def _proved(self, rows: Sequence[Row]) -> Iterator[tuple[Row, Outcome]]:
         proofs = []
@@ -281,7 +293,8 @@ class ProvedJobs:
     def _prove_again(self, rows: Sequence[Row], when: str = "") -> None:
         for row, outcome in self._proved(rows):
             stands = outcome.state == WORKS or outcome.runs_long or outcome.is_machine_busy
-            row.after = outcome if stands else replace(outcome, state=FAILS, seen=when + outcome.seen)
+            reason = when + outcome.reason if outcome.reason else ""
+            row.after = outcome if stands else replace(outcome, state=FAILS, seen=when + outcome.seen, reason=reason)
 
     def _look_for_markers(self, row: Row) -> None:
         assert row.watched is not None
@@ -380,10 +393,12 @@ def require_working(
     __tracebackhide__ = True
     with ProvedJobs(cluster, "", settle, STARTS, options).running(files) as proved:
         proved.prove_first()
+        exceeded = exceeded_limits(cluster, proved.rows) if cluster.has("dedicated") else []
         events = proved.report()
         meanwhile(events)
-        require_none_failed(events, "on this cluster")
-        require_share_judged(events, options.min_judged)
+        if not any(event.failed for event in events):
+            require_share_judged(events, options.min_judged)
+        require_none_failed(events, "on this cluster", exceeded)
     if not any(event.after == WORKS for event in events):
         raise NothingLookedAt("; ".join(f"{event.job}: {event.cause}" for event in events))
 

@@ -507,7 +507,7 @@ def test_a_job_that_is_no_longer_judged_fails_the_night(nights: Nights) -> None:
     nights.night(True)
     nights.jobs = {"api": "not judged"}
     (failure,) = json_answer("nightly", "--target", "aws", exits=1)["failures"]
-    assert "jobs: api was judged before, and no longer is" in failure["cause"]
+    assert "job api can no longer be tested" in failure["cause"]
     assert nights.night(True, "--accept-losses")["releasable"]
 
 
