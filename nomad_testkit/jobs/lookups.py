@@ -7,19 +7,25 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import ParseError
 from nomad_testkit.jobs.files import JobSource, inline_files
-from nomad_testkit.jobs.services import services_of
+from nomad_testkit.jobs.services import provider_of, services_of
 
 Json = Mapping[str, Any]
 Kind = Literal["key", "variable", "secret"]
 
 _ACTION = re.compile(r"\{\{.*?\}\}", re.DOTALL)
-_SERVICE_CALL = re.compile(r"""\b(?:service|nomadService|connect)\s[^"`|}]*["`](?:[\w-]+\.)?([\w-]+)[^"`%]*["`]""")
-_SERVICE_NAME = re.compile(r"([\w-]+)\.(?:service|connect|virtual)\.(?:[\w-]+\.)?consul\b")
+_SERVICE_CALL = re.compile(
+    r"""(?<![\w.$])(service|nomadService|connect)\s(?:[^"`|}()]|\([^()]*\)(?=\s*["`](?!any|passing)))*"""
+    r"""["`](?:([\w.=-]+)\.)?([\w-]+)(?:[@~|?][^"`%]*)?["`]"""
+)
+_SERVICE_NAME = re.compile(r"(?<![\w}-])(?:([\w-]+)\.)?([\w-]+)\.(service|connect|virtual)\.(?:[\w-]+\.)?consul\b")
+_COMMENT = re.compile(r"(?m)^\s*(#|//).*")
+_PLAIN_TAG = re.compile(r"[\w.${}-]+")
+"""Any other tag configures a proxy, and may hold a secret."""
 _DATA_CALL = re.compile(r"""(?<![\w.$])(key|nomadVar|secret)\s+(?:["`]([^"`]+)["`](?=\s*[-|)}]))?""")
 _KIND_OF_FUNCTION: Mapping[str, Kind] = {"key": "key", "nomadVar": "variable", "secret": "secret"}
 _DEPENDENCY = re.compile(r"\b(kv\.block|nomad\.var\.block|vault\.read)\(([^()@]+)(?:@[^()]*)?\)")
@@ -33,18 +39,73 @@ _METHODS = ("Keys", "Values", "Tuples", "Metadata", "Parent", "Key", "Value", "A
 _NOMAD_COMMAND = re.compile(r'nomad (job|alloc)\b|"args": \["(job|alloc)"')
 _NODE_FACT = re.compile(r"\$\{((?:meta|attr)\.[\w.-]+)\}")
 
+CONSUL, MESH = "Consul", "Consul's service mesh"
+
+
+class Service(NamedTuple):
+    """One way to find a service. Records hold its fields."""
+
+    name: str
+    registry: str
+    tag: str = ""
+
 
 def looked_up_services(spec: Json) -> set[str]:
     """Name the services of other jobs that a job finds by a template, by DNS or as an upstream."""
-    names: set[str] = set()
+    return {one.name for one in _lookups(spec)} - {name for name, _ in services_of(spec)}
+
+
+def lookups_of(spec: Json) -> set[Service]:
+    """Return the services that a job looks up under a literal name, including its own."""
+    return set(map(_comparable, _lookups(spec)))
+
+
+def registrations_of(spec: Json) -> set[Service]:
+    """Return each way in which a lookup finds one of a job's services."""
+    found = set()
+    for name, service in services_of(spec):
+        registries = [_in_nomad(spec) if provider_of(service) == "nomad" else CONSUL]
+        connect = service.get("Connect") or {}
+        if connect.get("SidecarService") is not None:
+            found.add(Service(f"{name}-sidecar-proxy", CONSUL))
+        if connect.get("SidecarService") is not None or connect.get("Native"):
+            registries.append(MESH)
+        tags = ["", *filter(_PLAIN_TAG.fullmatch, service.get("Tags") or ())]
+        found.update(Service(name, registry, tag) for registry in registries for tag in tags)
+        linked = ((connect.get("Gateway") or {}).get("Terminating") or {}).get("Services") or ()
+        found.update(Service(one["Name"], MESH) for one in linked)
+    return set(map(_comparable, found))
+
+
+def _lookups(spec: Json) -> Iterator[Service]:
+    registries = {"service": CONSUL, "connect": MESH, "virtual": MESH, "nomadService": _in_nomad(spec)}
     for task in _tasks(spec):
-        names.update(_SERVICE_NAME.findall(json.dumps([task.get(key) for key in ("Config", "Env", "Templates")])))
+        settings = json.dumps([task.get(key) for key in ("Config", "Env", "Artifacts")])
+        texts = [re.sub(r"\\[nt]", " ", settings)]
         for template in task.get("Templates") or ():
-            names.update(_SERVICE_CALL.findall(_actions(template)))
+            texts.append(_COMMENT.sub("", template.get("EmbeddedTmpl") or ""))
+            for function, tag, name in _SERVICE_CALL.findall(_actions(template)):
+                yield Service(name, registries[function], tag)
+        for tag, name, kind in _SERVICE_NAME.findall(" ".join(texts)):
+            if tag.startswith("_") and name.startswith("_"):  # the form of RFC 2782
+                yield Service(tag[1:], registries[kind], "" if name in ("_tcp", "_udp") else name[1:])
+            else:
+                yield Service(name, registries[kind], tag)
     for _, service in services_of(spec):
-        proxy = ((service.get("Connect") or {}).get("SidecarService") or {}).get("Proxy") or {}
-        names.update(upstream["DestinationName"] for upstream in proxy.get("Upstreams") or ())
-    return names - {name for name, _ in services_of(spec)}
+        connect = service.get("Connect") or {}
+        proxy = (connect.get("SidecarService") or {}).get("Proxy") or {}
+        yield from (Service(upstream["DestinationName"], MESH) for upstream in proxy.get("Upstreams") or ())
+        for listener in ((connect.get("Gateway") or {}).get("Ingress") or {}).get("Listeners") or ():
+            yield from (Service(one["Name"], MESH) for one in listener.get("Services") or () if one["Name"] != "*")
+
+
+def _in_nomad(spec: Json) -> str:
+    return f"Nomad's namespace {spec.get('Namespace') or 'default'}"
+
+
+def _comparable(service: Service) -> Service:
+    """Consul ignores the case of names."""
+    return service._replace(name=service.name.lower()) if service.registry in (CONSUL, MESH) else service
 
 
 def commanded_jobs(spec: Json, ids: Iterable[str]) -> list[str]:

@@ -40,8 +40,19 @@ UNPARSABLE, IN_HCL1 = "job-unparsable", "job-in-hcl1"
 _SECONDS = 60.0
 
 
-def parse(nomad: NomadClient, source: str | Path, /, *, var_files: Sequence[str | Path] = (), **variables: Any) -> Json:
-    """Let Nomad convert a job to JSON, with its own id. Raises UsageError and AgentApiError, as `submitted`."""
+def parse(
+    nomad: NomadClient,
+    source: str | Path,
+    with_defaults: bool = True,
+    /,
+    *,
+    var_files: Sequence[str | Path] = (),
+    **variables: Any,
+) -> Json:
+    """Let Nomad convert a job to JSON, with its own id. Raises UsageError and AgentApiError, as `submitted`.
+
+    Only a server fills in defaults, and only `with_defaults`.
+    """
     job_source = read_source(source)
     if job_source.is_bundled:
         line = f"the bundled job {source} is used: no such file is in the current directory, or beside the test"
@@ -54,12 +65,14 @@ def parse(nomad: NomadClient, source: str | Path, /, *, var_files: Sequence[str 
         return convert(program, job_source, variables, var_files)
     text = variables_of(job_source, variables, var_files, os.environ)
     try:
-        job = nomad.parse(inline_files(job_source), variables=text)
+        job = nomad.parse(inline_files(job_source), variables=text, canonicalize=with_defaults)
     except AgentApiError as error:
         if error.status != 400:
             raise
         message = explain_files(error.message.strip())
         raise _unparsable(job_source, message, is_hcl1=_is_hcl1(nomad, job_source.text)) from error
+    if not with_defaults:
+        return canonical(job_source.label, job)
     return job | {"TaskGroups": canonical(job_source.label, job)["TaskGroups"]}  # without groups or tasks, it has null
 
 

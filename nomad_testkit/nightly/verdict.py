@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.bundled_suites import BOOT, ROLLOUT, UPGRADE
+from nomad_testkit.nightly.job_changes import JobChanges
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.request import LOG, Places
 from nomad_testkit.nightly.revisions.revision import Revision
@@ -14,7 +15,7 @@ from nomad_testkit.nightly.revisions.suite_record import suite_record
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.results import results_of
-from nomad_testkit.results.acceptances import utc_today
+from nomad_testkit.results.acceptances import accepting, utc_today
 from nomad_testkit.results.result import FAILED, NOT_JUDGED, STEP, TEST, Result
 from nomad_testkit.results.values import digest
 from nomad_testkit.results.verdict import Verdict, judge
@@ -28,7 +29,12 @@ def judge_example(example: ExampleRun) -> Verdict:
     earlier = start.baseline.results
     results = [*results_of(report.tests), *of_problems(report), *example.results]
     results += _of_the_session(example.candidate, report, results)
-    results += _of_the_baseline(example.places, start, report)
+    jobs = JobChanges.between(start.baseline.file, example.places.baseline)
+    results += _of_the_baseline(example.places, start, report, jobs)
+    deleted = jobs.deleted(start.commit, earlier, results)
+    earlier = jobs.still_expected(earlier, deleted)
+    results = jobs.with_removals(results, deleted)
+    results = jobs.with_causes(results, lambda one: bool(accepting(one, example.acceptances, utc_today())))
     if "boot" not in plan.whole and plan.example is not None:
         booted = [one for one in earlier if one.kind == TEST and one.subject.startswith(f"{BOOT.name}::")]
         results += [replace(one, outcome=NOT_JUDGED, cause=NO_KVM, excuse=NO_KVM) for one in booted]
@@ -76,7 +82,7 @@ def _of_the_session(candidate: Revision, report: RunReport, results: Sequence[Re
     return [Result(STEP, subject, FAILED, cause, is_fatal=True) for subject, cause in causes.items()]
 
 
-def _of_the_baseline(places: Places, start: Revision, report: RunReport) -> Iterator[Result]:
+def _of_the_baseline(places: Places, start: Revision, report: RunReport, jobs: JobChanges) -> Iterator[Result]:
     """Yield the differences that no test can see, since they are in what the tests report."""
     if start.exists and start.baseline.file is None and places.baseline.exists():
         # A night that replaces the last good one without a comparison would make its losses the new baseline.
@@ -89,7 +95,7 @@ def _of_the_baseline(places: Places, start: Revision, report: RunReport) -> Iter
         has_run_all &= not left_suites(report)
         for one in compare(start.baseline.suites, suite_record(report)).differences:
             if one.new is not None or has_run_all:
-                yield one.result()
+                yield jobs.worded(one).result()
 
 
 def why_no_rollout(example: ExampleRun) -> str:

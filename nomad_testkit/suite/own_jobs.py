@@ -48,12 +48,18 @@ def _jobs_of_example(cluster: Cluster) -> list[Path]:
     return sorted(own, key=lambda file: not file.name.endswith(SUFFIXES))  # of two with one id, the first is judged
 
 
-def _all_jobs(cluster: Cluster, settings: Settings) -> list[JobFile]:
+def all_jobs(cluster: Cluster, settings: Settings) -> list[JobFile]:
     """Read what Terraform has rendered, and then the files that are not its templates."""
     rendered = rendered_jobs(cluster, settings.jobs)
     jobs = []
     for one in rendered:
-        job = JobFile(Path(one.address), rendered=one.text, rendered_variables=one.variables)
+        job = JobFile(
+            Path(one.address),
+            rendered=one.text,
+            rendered_variables=one.variables,
+            is_resource=True,
+            template=one.template,
+        )
         jobs.append(
             replace(job, obstacle=Outcome(NOT_JUDGED, one.obstacle)) if one.obstacle else with_spec(cluster, job)
         )
@@ -69,7 +75,7 @@ def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Se
     """
     if not cluster.has("nomad"):
         return []
-    jobs = _all_jobs(cluster, settings)
+    jobs = all_jobs(cluster, settings)
     if not cluster.has("dedicated") and not _is_option(settings, "jobs"):
         return [replace(job, spec=None, obstacle=Outcome(NOT_JUDGED, _UNASKED)) for job in jobs]
     specs = [job.spec for job in jobs if job.spec]

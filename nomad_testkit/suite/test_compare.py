@@ -15,18 +15,20 @@ from typing import TYPE_CHECKING
 import pytest
 
 from nomad_testkit import Cluster, Settings
-from nomad_testkit.baseline.comparison import Comparison, compare
+from nomad_testkit.baseline.comparison import Comparison, compare, compare_views
 from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
 from nomad_testkit.baseline.host_news import LEFT, differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
-from nomad_testkit.baseline.record import Record, write_record
+from nomad_testkit.baseline.record import JOB_SPECS, Record, write_record
 from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED, baseline_of, loss_seconds, new_baseline_of, tell
 from nomad_testkit.plugin.judging import is_accepted
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import note_results, usable_settings
 from nomad_testkit.plugin.teardowns import spare_teardown
 from nomad_testkit.scenarios.glance import Glance
+from nomad_testkit.scenarios.jobs.view import job_view, without_stand_ins
 from nomad_testkit.scenarios.views import leak_warnings, views_of
+from nomad_testkit.suite.own_jobs import all_jobs
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -47,6 +49,7 @@ def earlier(nomad_settings: Settings, pytestconfig: pytest.Config) -> Record | N
 def test_nothing_is_lost(
     earlier: Record | None,
     nomad_cluster: Cluster,
+    nomad_settings: Settings,
     _nomad_waivers: tuple[Waiver, ...],  # noqa: PT019
     request: pytest.FixtureRequest,
 ) -> None:
@@ -67,12 +70,27 @@ def test_nothing_is_lost(
         found = compare(earlier, record) if earlier else Comparison()
     if not (earlier and earlier.views):
         note_results(request.node, leak_warnings(record.views))
-    if file := new_baseline_of(request.config):
-        write_record(record, file)
     if may_leave(request.config) and earlier and not differences_reach_hosts(earlier, record, found.differences):
         leave(request.config, "basics", "boot", "reboot")
+    # Only now: a job gives the hosts nothing new.
+    record, found = _with_jobs(nomad_cluster, nomad_settings, earlier, record, found)
+    if file := new_baseline_of(request.config):
+        write_record(record, file)
     note_results(request.node, [one.result() for one in found.differences])
     tell(request.node, "changed", lines(found.others))
     tell(request.node, NOT_COMPARED, found.not_compared)
     tell(request.node, "accepted loss", lines([loss for loss in found.losses if is_intended(loss)]))
     require_no_loss([loss for loss in found.losses if not is_intended(loss)], "the baseline")
+
+
+def _with_jobs(
+    cluster: Cluster, settings: Settings, earlier: Record | None, record: Record, found: Comparison
+) -> tuple[Record, Comparison]:
+    """Add the project's jobs to a record, and their differences to its comparison."""
+    jobs = job_view(cluster, all_jobs(cluster, settings) if cluster.has("nomad") else [])
+    view = {JOB_SPECS: {JOB_SPECS: jobs}}
+    if earlier and jobs.sections and not found.is_of_another_cluster:
+        of_jobs = compare_views(earlier, Record({}, views=view))
+        differences = without_stand_ins([*found.differences, *of_jobs.differences], jobs)
+        found = replace(found, differences=differences, not_compared=[*found.not_compared, *of_jobs.not_compared])
+    return replace(record, views={**record.views, **view}), found

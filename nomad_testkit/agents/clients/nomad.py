@@ -163,13 +163,13 @@ class NomadClient(AgentClient, OldNomadClient):
 
     # -- jobs
 
-    def parse(self, hcl: str, *, variables: str = "", hcl1: bool = False) -> Json:
+    def parse(self, hcl: str, *, variables: str = "", hcl1: bool = False, canonicalize: bool = True) -> Json:
         """Convert an HCL2 job specification to JSON (POST /v1/jobs/parse).
 
         `variables` is the text of a variables file, as `nomad job run -var-file` takes it. Nomad before 1.9 can also
-        read HCL1; newer ones ignore `hcl1`.
+        read HCL1; newer ones ignore `hcl1`. With `canonicalize`, Nomad fills in its defaults.
         """
-        body = {"JobHCL": hcl, "Variables": variables, "Canonicalize": True} | ({"hclv1": True} if hcl1 else {})
+        body = {"JobHCL": hcl, "Variables": variables, "Canonicalize": canonicalize} | ({"hclv1": True} if hcl1 else {})
         return self._send("POST", "/v1/jobs/parse", json=body)
 
     def register(self, job: Mapping[str, Any], *, only_new: bool = False) -> Json:

@@ -6,11 +6,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import CONFIGURATION, FILES, OBSERVATION, ROLE, Group, kind_of
+from nomad_testkit.baseline.record import CONFIGURATION, FILES, JOB_SPECS, OBSERVATION, ROLE, Group, kind_of
 from nomad_testkit.baseline.views.cloud import EGRESS, INGRESS
 from nomad_testkit.baseline.views.delta import Delta, unequal
 from nomad_testkit.baseline.views.equipment import compare_equipment
 from nomad_testkit.baseline.views.file_losses import compare_files
+from nomad_testkit.baseline.views.jobs import compare_jobs
 from nomad_testkit.baseline.views.network import HOSTS_OF, compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles
 from nomad_testkit.baseline.views.resources import compare_resources
@@ -32,6 +33,9 @@ def compare_view(
 
 
 def _of_group(view: str, old: Group, new: Group) -> Iterator[tuple[str, Delta]]:
+    if view == JOB_SPECS:
+        yield from compare_jobs(old, new)
+        return
     if view == CONFIGURATION:
         yield from compare_resources(old.sections, new.sections)
         return

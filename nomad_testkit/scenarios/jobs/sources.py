@@ -42,6 +42,9 @@ class JobFile:
     rendered: str = field(default="", repr=False)
     """The text that takes the place of the file."""
     rendered_variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    is_resource: bool = False
+    template: Path | None = None
+    """The file from which Terraform has rendered it, if that is known."""
 
     @property
     def path(self) -> str:
@@ -62,19 +65,23 @@ class JobFile:
                 return found[1]
         return ""
 
-    def parsed(self, cluster: Cluster) -> Json:
+    def parsed(self, cluster: Cluster, *, with_defaults: bool = True) -> Json:
         """Let the cluster's present version of Nomad parse it. Raises UsageError and AgentApiError."""
         texts: dict[str, Any] = {name: Text(value) for name, value in self.rendered_variables.items()}
         with tempfile.TemporaryDirectory(prefix="nomad-testkit-") as folder:
             (own := Path(folder, "variables.hcl")).write_text(self.variables)
             var_files = [own] if self.variables else []
             try:
-                return once_started(lambda: parse(cluster.nomad, self.source, var_files=var_files, **texts))
+                return once_started(
+                    lambda: parse(cluster.nomad, self.source, with_defaults, var_files=var_files, **texts)
+                )
             except UsageError as error:
                 if not _has_cause(error, IN_HCL1):
                     raise
         # A team that runs it with -hcl1 has a working job until Nomad 1.9, which a rollout has to show.
-        return canonical(self.path, cluster.nomad.parse(read_source(self.source).text, hcl1=True))
+        return canonical(
+            self.path, cluster.nomad.parse(read_source(self.source).text, hcl1=True, canonicalize=with_defaults)
+        )
 
 
 def job_paths(patterns: Iterable[str | Path]) -> list[Path]:
