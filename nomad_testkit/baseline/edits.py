@@ -102,4 +102,5 @@ def _is_name(term: re.Match[str]) -> bool:
 def _text_of(terms: Sequence[re.Match[str]]) -> str:
     """Return the part of a line with some terms. Its quotes are left out, since it may begin between two."""
     text = terms[0].string[terms[0].start() : terms[-1].end()] if terms else ""
-    return re.sub(r'" *: *', " = ", text).replace('"', "")
+    unclosed = text.count("{") - text.count("}")
+    return re.sub(r'" *: *', " = ", text).replace('"', "") + "}" * unclosed

@@ -10,6 +10,7 @@ from nomad_testkit.baseline.record import ERRORS, OBSERVATION, kind_of
 from nomad_testkit.baseline.sentences import subject_of
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
+from nomad_testkit.nightly.output.cause_first import cause_first
 from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport
@@ -49,7 +50,9 @@ def objections(example: ExampleRun, report: RunReport) -> list[Objection]:
         is_shared = any(one.id in ids for other in every if other is not cause for one in other.results)
         culprits = [one for one in proven if ids.intersection(one.failures)]
         new = dict.fromkeys(one.key for one in successors(cause.results, changes))
-        objection = Objection(_with_test(cause), topic_of(cause), _remedy(cause), culprits, list(new))
+        objection = Objection(
+            _with_cause_first(_with_test(cause)), topic_of(cause), _remedy(cause), culprits, list(new)
+        )
         found.append(replace(objection, shares_an_id=is_shared))
     return found
 
@@ -108,6 +111,16 @@ def _with_test(cause: Failure) -> Failure:
     if cause.parts or not any(one.kind == ERROR for one in cause.results):
         return cause
     return replace(cause, sentence=f"{topic_of(cause)}: {cause.sentence}")
+
+
+def _with_cause_first(cause: Failure) -> Failure:
+    """The report has the error's own words among the evidence."""
+    first, *others = cause.parts or [cause.sentence]
+    told = cause_first(first, cause.results)
+    if told == first:
+        return cause
+    details = "\n".join(filter(None, [first, cause.details]))
+    return replace(cause, sentence="; ".join([told, *others]), parts=(told, *others) if others else (), details=details)
 
 
 def _remedy(cause: Failure) -> str:

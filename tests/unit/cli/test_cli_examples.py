@@ -105,7 +105,7 @@ def test_an_acceptance_is_for_one_example(sessions):
     sessions.classes["second"] = "web"
     night()
     sessions.classes["second"] = ""
-    assert "[second] lost: " in call("nightly", "--target", "aws").stdout
+    assert "[second] regression: " in call("nightly", "--target", "aws").stdout
     assert [one.get("classname") for one in ET.parse("nomad-artifacts/junit.xml").iter("testcase")] == [
         "second.nightly"
     ]

@@ -181,6 +181,22 @@ def test_a_job_that_has_failed_is_not_untested() -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("reason", "start"),
+    [
+        ("read-only file system", "nomad fails on a-0: mkdir /a: read-only file system (seen in: Nomad leader)"),
+        ("status 9/KILL", "nomad fails on a-0 (status 9/KILL): Nomad leader: a-0: nomad.service is failed"),
+    ],
+)
+def test_a_failure_begins_with_its_cause(reason: str, start: str) -> None:
+    error = (
+        "Nomad leader: a-0 (i-8e3b3e52c7a709205, 127.32.0.5): nomad.service is failed, restarted 5 times: "
+        "==> Error starting agent: client setup failed: mkdir /a: read-only file system"
+    )
+    failure = replace(defect(f"agent-failed: nomad: {reason}", error), hosts=("a-0",))
+    assert closing_lines(night_with(failure))[2].startswith(f"failure: {start}")
+
+
 def test_a_failure_fits_into_two_rows() -> None:
     failures = [defect(name, f"{name}{'x' * 400}") for name in "abcdef"]
     assert max(map(len, closing_lines(night_with(*failures)))) <= 240
