@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from nomad_testkit.baseline.edits import Edit, edits_between
-from nomad_testkit.baseline.owners import OWNED
 from nomad_testkit.baseline.record import CONFIGURATION, FINDINGS, JOB_SPECS, SUITES, THE_AMI, kind_of
 from nomad_testkit.baseline.sources.findings import rule_of
 from nomad_testkit.baseline.units import with_unit
@@ -60,6 +59,7 @@ _SUBJECTS = {
     r"(?:instance|volumes|scaling|balancers): (.+)": "the {0}",
     r"resource (.+): the resource": "{0}",
     r"resource (.+): (?:a part of )?(.+)": "{0}: {1}",
+    r"services: (.+)": "the service {0}",
     r"outputs: (.+)": "the output {0}",
     r"interface of the root module: (.+)": "{0}",
     r"interface of (.+): the module": "{0}",
@@ -69,7 +69,8 @@ _SUBJECTS = {
     r"(?:units|host|timers|versions|programs|settings|writers|role|(?:image )?files[\w ]*): (.+)": "{0}",
 }
 """By its section and key, what a sentence calls any other fact."""
-_NAMED_AFTER_OWNER = re.compile(rf"[\w-]*{OWNED.pattern}")
+_NAMED_AFTER_OWNER = re.compile(r"[\w-]*<time of (?P<owner>[^<>]+)>")
+"""A name that Terraform has made from a prefix."""
 
 
 def sentence_of(one: Difference) -> str:

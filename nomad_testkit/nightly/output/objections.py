@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference, by_line
-from nomad_testkit.baseline.record import ERRORS, OBSERVATION, kind_of
+from nomad_testkit.baseline.record import ERRORS, JOB_SPECS, OBSERVATION, kind_of
 from nomad_testkit.baseline.sentences import subject_of
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
@@ -22,6 +22,7 @@ _LONGEST_TOPIC = 60
 _NOUNS = {JOB: "job", TEST: "test", ERROR: "test", FINDING: "audit finding", STEP: "step"}
 _NOUNS_OF_FACTS = {
     "job": ("job", "jobs", "reach"),
+    "service": ("services",),
     "permission": ("role",),
     "network rule": ("ingress", "egress", "firewall", "routes"),
     "load balancer": ("balancers",),
@@ -65,7 +66,8 @@ def grouped(report: RunReport) -> Iterator[Failure]:
     for line, differences in by_line(news.differences_of(facts.values())).items():
         lost = tuple(facts[one.result().id] for one in differences)
         tests = tuple(test for test in report.tests if test.bad and any(test.nodeid in one.tests for one in lost))
-        yield Failure(line, tests=tests, results=lost)
+        details = "\n".join(one.details for one in lost if one.differences[0]["group"] == JOB_SPECS)
+        yield Failure(line, details, tests=tests, results=lost)
 
 
 def successors(failures: Sequence[Result], changes: Sequence[Difference]) -> list[Difference]:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from nomad_testkit.baseline.record import THE_AMI
+from nomad_testkit.baseline.record import SUITES, THE_AMI
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
 from nomad_testkit.nightly.output.changes import change_lines
@@ -17,7 +17,7 @@ from nomad_testkit.report.closing import Remark
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import NAME
 from nomad_testkit.results.reasons import by_cause
-from nomad_testkit.results.result import CHECK, FINDING, JOB, WARNED
+from nomad_testkit.results.result import CHECK, FINDING, JOB, PASSED, WARNED
 from nomad_testkit.substitutions import stand_in_warnings
 from nomad_testkit.words import counted
 
@@ -48,6 +48,9 @@ def changed(example: ExampleSummary) -> Iterator[Remark]:
     culprits = run.investigation.culprits if run.investigation else ()
     mentioned += [one for one in changes if one.group.startswith(THE_AMI) and one.key in culprits]
     losses = news.differences_of([*run.verdict.failures, *(result for result, _ in run.verdict.accepted)])
+    # A loss that is reported by its effect, as with a limit that a job exceeds, is still the edit.
+    every = news.differences_of(run.verdict.results)
+    changes += [one for one in every if one.is_loss and one not in losses and one.group != SUITES]
     states = [state for cluster in report.clusters for state in cluster.states]
     groups = {host["group"] for state in states for host in state.get("hosts", ())}
     for line in change_lines([one for one in changes if one not in mentioned], losses, groups):
@@ -94,6 +97,8 @@ def untested(example: ExampleSummary) -> Iterator[Remark]:
         which = verdict.missing[0] if len(verdict.missing) == 1 else f"{tests} of {', '.join(suites)}"
         yield Remark("not releasable", f"no result for {which}", tests)
     failed = {one.subject for one in verdict.failures if one.kind == JOB} if verdict else set()
+    worked = {one.subject for one in start.baseline.results if (one.kind, one.outcome) == (JOB, PASSED)}
+    failed |= {row.job for row in jobs if row.has_crashed and row.job in worked}  # its cause may be the failure
     if unjudged := [row.job for row in jobs if not (row.is_judged or row.job in failed)]:
         topic = f"{len(unjudged)} of {counted(len(jobs), 'job')}"
         yield Remark(NOT_TESTED, f"{topic}: {', '.join(unjudged)}", topic)

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.edits import Edit, values_in
-from nomad_testkit.baseline.record import CONFIG, JOBS, LIMITS, METRICS, NODE, REACH, UNITS, WARNINGS
+from nomad_testkit.baseline.record import CONFIG, LIMITS, METRICS, NODE, UNITS, WARNINGS
 from nomad_testkit.baseline.sentences import attributes_of, edits_in_file, edits_of, values_of, with_edits
 from nomad_testkit.baseline.views.resources import type_of
 from nomad_testkit.nightly.output.origins import Origin, origin_of
@@ -45,12 +45,10 @@ def without_repeats(changes: Sequence[Difference], losses: Sequence[Difference])
 
 
 def _things_of(one: Difference) -> set[str]:
-    """Return the agents, jobs, units and files whose further effects a change explains."""
+    """Return the agents, units and files whose further effects a change explains."""
     origin = origin_of(one)
     if origin == Origin.AGENT_VERSION:
         return {one.section.partition(" ")[2]}
-    if origin == Origin.JOB:
-        return {one.section}
     if origin == Origin.FILE or one.section == UNITS or one.is_loss:
         return _units_and_paths(f"{one.key} {one.new}" if one.section == UNITS else one.key)
     return set()
@@ -70,9 +68,6 @@ def _is_part_of(one: Difference, things: set[str]) -> bool:
         return True
     if kind == NODE:
         return any(one.key.startswith((f"attr.{agent}.", "attr.plugins.")) for agent in things.intersection(_AGENTS))
-    if kind in (JOBS, REACH):
-        job = one.key.partition(": ")[0] if kind == JOBS else one.key.rpartition(" ")[2]
-        return comes_or_goes and f"job {job}" in things
     if kind == LIMITS and f"{whose}.service" in things:
         return True
     return not things.isdisjoint(_units_and_paths(f"{whose} {one.key}"))

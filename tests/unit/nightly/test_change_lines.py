@@ -10,7 +10,7 @@ import pytest
 from nomad_testkit.amis.inspection.comparison import file_change
 from nomad_testkit.amis.inspection.contents import File
 from nomad_testkit.baseline.difference import Difference, lines
-from nomad_testkit.baseline.record import CONFIGURATION, JOB_SPECS, SUITES, THE_AMI, Value
+from nomad_testkit.baseline.record import CONFIGURATION, JOB_SPECS, THE_AMI, Value
 from nomad_testkit.baseline.views.permissions import compare_roles, statement_lines
 from nomad_testkit.files.git.edited_lines import published_lines
 from nomad_testkit.nightly.output.changes import change_lines
@@ -59,8 +59,6 @@ EDITS = {
     ],
     "job docs added": [
         seen("job docs", "the job", None, True, JOB_SPECS, sentence="job docs added"),
-        seen("jobs", "docs: GET / at the port http of docs", None, 200, SUITES),
-        seen("reach", "access of other hosts to the port http of docs in the job docs", None, True, SUITES),
     ],
     "clients: tcp 9100 is now allowed from 10.2.0.0/16": [
         seen("ingress", "access", None, "tcp 9100", sentence="tcp 9100 is now allowed from 10.2.0.0/16"),

@@ -164,9 +164,9 @@ def test_chosen_values_are_no_loss(tmp_path: Path, first_night: int, old: Any, n
     [
         ("resources", "{key_a}", "{key_b}", "key/<id of aws_kms_key.a>"),
         ("resources", SPELLED.format("1" * 8), SPELLED.format("2" * 8), "key/11111111-"),
-        ("peers", "{eip_a}/32", "{eip_b}/32", "access from <address of aws_eip.a>/32 is gone"),
-        ("peers", "{vpc}00::/56", "{vpc}01::/64", "access from <IPv6 network of aws_vpc.a>/56 is gone"),
-        ("peers", "{vpc}01::/64", "{vpc}02::/64", "<IPv6 network of aws_vpc.a>+0:0:0:1::/64 is gone"),
+        ("peers", "{eip_a}/32", "{eip_b}/32", "no longer allowed from <address of aws_eip.a>/32"),
+        ("peers", "{vpc}00::/56", "{vpc}01::/64", "no longer allowed from <IPv6 network of aws_vpc.a>/56"),
+        ("peers", "{vpc}01::/64", "{vpc}02::/64", "<IPv6 network of aws_vpc.a>+0:0:0:1::/64"),
         ("peers", "{vpc}01::/64", "{vpc}00::/56", None),
     ],
 )
