@@ -122,7 +122,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         # None is the value for tests without a mark, too, so that they share the cluster.
         params = [
             pytest.param(
-                None if name == topologies.DEFAULT else name,
+                None if name == topologies.unmarked(metafunc.config) else name,
                 id=name,
                 marks=[getattr(pytest.mark, name)] if marked else [],
             )

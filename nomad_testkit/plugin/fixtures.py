@@ -48,7 +48,7 @@ def nomad_settings(pytestconfig: pytest.Config) -> Settings:
 @pytest.fixture(scope="session")
 def nomad_topology(request: pytest.FixtureRequest) -> str:
     """The topology that the test is marked with: ``colocated`` (the default), ``separate`` or ``encrypted``."""
-    return str(getattr(request, "param", None) or topologies.DEFAULT)
+    return str(getattr(request, "param", None) or topologies.unmarked(request.config))
 
 
 @pytest.fixture(scope="session")

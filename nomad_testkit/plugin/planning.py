@@ -107,9 +107,7 @@ def is_own(node: Any) -> bool:
 
 def topology_of(node: Any) -> str | None:
     """Return the topology of the night's cluster for a test of the project; None for any other test."""
-    if not is_own(node):
-        return None
-    return next((suite for suite in node.config.option.nomad_planned if suite in topologies.TOPOLOGIES), None)
+    return topologies.of_night(node.config) if is_own(node) else None
 
 
 def _own_paths(config: pytest.Config) -> Sequence[Path]:

@@ -23,10 +23,20 @@ TOPOLOGIES: Mapping[str, str] = {
 }
 """The bundled example of each topology; a topology's name is also a marker."""
 DEFAULT = "colocated"
-"""The topology of tests without a mark."""
+"""The topology of tests without a mark, except in a night."""
 CONNECTED = "connected"
 """The mark of tests for a cluster that `nomad-testkit connect` found, which no example describes."""
 MARKER = "nomad_topology"
+
+
+def of_night(config: Any) -> str | None:
+    """Return the topology of a night's cluster; None in any other session."""
+    return next((suite for suite in config.option.nomad_planned if suite in TOPOLOGIES), None)
+
+
+def unmarked(config: Any) -> str:
+    """Return the topology of tests without a mark. In a night they share the cluster of the marked ones."""
+    return of_night(config) or DEFAULT
 
 
 def bundled_module(path: Path) -> str:
@@ -103,7 +113,7 @@ def used_by(item: Any) -> str | None:
     late = MARKER in params and "request" in item.fixturenames
     if not (late or uses(item, "nomad_cluster")):
         return None
-    return params.get(MARKER) or DEFAULT
+    return params.get(MARKER) or unmarked(item.config)
 
 
 def sort_by_topology(items: list[Any]) -> list[str]:

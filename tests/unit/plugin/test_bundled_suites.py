@@ -66,9 +66,19 @@ def test_reboots_run_only_on_request_and_last(project: pytest.Pytester) -> None:
 
 def test_no_worker_uses_a_cluster_while_another_reboots_it() -> None:
     def item(path: str, *fixtures: str) -> SimpleNamespace:
-        return SimpleNamespace(path=Path(path), fixturenames=fixtures, iter_markers=lambda _: ())
+        config = SimpleNamespace(option=SimpleNamespace(nomad_planned=[]))
+        return SimpleNamespace(config=config, path=Path(path), fixturenames=fixtures, iter_markers=lambda _: ())
 
     items = [item("test_own.py", "nomad_cluster"), item("test_own.py")]
     assert topologies.groups(items) == {}
     items.append(item("nomad_testkit/suite/test_reboot.py", "nomad_cluster"))
     assert topologies.groups(items) == {0: "reboot", 2: "reboot"}
+
+
+@pytest.mark.parametrize("topology", topologies.TOPOLOGIES)
+def test_a_night_deploys_its_cluster_once(pytester: pytest.Pytester, topology: str) -> None:
+    suites = (topology, "compare", "reboot")
+    planned = [f"--nomad-planned={suite}" for suite in suites]
+    shown = run(pytester, *SUITE, "--setup-plan", "-m", " or ".join(suites), *planned).stdout.str()
+    assert len(re.findall(r"SETUP +S nomad_cluster\b", shown)) == 1
+    assert shown.index("test_compare.py") < shown.index(f"test_it_forms[{topology}]") < shown.index("test_reboot.py")
