@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +27,7 @@ from nomad_testkit.plugin.judging import tolerates
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import Excused, is_night, note_results
 from nomad_testkit.plugin.teardowns import spare_teardown
+from nomad_testkit.results.result import FAILED, Result
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, Undeployable, starting_settings, undeployable
 from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
 from nomad_testkit.scenarios.rollout.upgrade import Upgrade, require_none
@@ -106,9 +107,10 @@ def nomad_cluster(change: Change, nomad_target: Target, pytestconfig: pytest.Con
 
 
 @pytest.fixture(scope="module")
-def upgrade(change: Change, nomad_cluster: Cluster) -> Upgrade:
+def upgrade(change: Change, nomad_cluster: Cluster) -> Iterator[Upgrade]:
     """Terraform's part of the change."""
-    return change.upgrade(nomad_cluster)
+    with closing(change.upgrade(nomad_cluster)) as made:
+        yield made
 
 
 @pytest.fixture(scope="module")
@@ -143,6 +145,7 @@ def accepted(request: pytest.FixtureRequest) -> Acceptance:
 @pytest.mark.usefixtures("earlier_configuration")
 def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, request: Any) -> None:
     """If there is a rollout, that applies the plan."""
+    has_rolled = bool(upgrade.verdicts)  # a night runs the rollout first
     try:
         if upgrade.why_too_small:
             upgrade.apply_at_once(accepted.accepts)
@@ -150,11 +153,12 @@ def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, re
             end_cluster = partial(request._fixture_defs["nomad_cluster"].finish, request)  # the next test deploys anew
             if upgrade.apply_around_hosts(accepted.accepts, start_over=lambda: request.addfinalizer(end_cluster)):
                 leave(request.config, "rollout")
-        elif not upgrade.verdicts:  # the rollout may have run first
-            upgrade.plan()
+        elif not has_rolled:
+            upgrade.prepare()
     finally:
         note_results(request.node, [*upgrade.warnings, *upgrade.failures])
-    require_none(upgrade.failures)
+    of_next_hosts = [] if has_rolled else _next_hosts(upgrade, accepted, request.node)
+    require_none([*upgrade.failures, *of_next_hosts])
 
 
 @pytest.mark.usefixtures("rollable")
@@ -171,6 +175,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
 ) -> None:
     require_none(upgrade.obstacles(accepted.accepts))
     reported: set[str] = set()
+    of_next_hosts: list[Result] = []
     try:
         hosts = change.outdated(nomad_cluster)
         assert hosts, f"no host runs {change.old_amis()}; expected an example that takes its AMI from a variable"
@@ -198,6 +203,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
             if nomad_cluster.has("reapply"):
                 upgrade.roll_out(begin)  # it plans while the jobs settle
                 note_results(request.node, upgrade.warnings)
+                of_next_hosts = _next_hosts(upgrade, accepted, request.node)
             else:
                 begin()
             # Nomad's snapshots lack this setting, so `aged` has undone it. Not earlier: unlike `roll`, an instance
@@ -211,7 +217,17 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
             for old, new in change.pairs:
                 error.add_note(_difference(nomad_cluster, nomad_settings, old, new))
         raise
-    require_none([one for one in upgrade.failures if not reported.issuperset(one.values)])
+    require_none([one for one in upgrade.failures if not reported.issuperset(one.values)] + of_next_hosts)
+
+
+def _next_hosts(upgrade: Upgrade, accepted: Acceptance, test: pytest.Item) -> list[Result]:
+    """Return the failures that are not accepted. Each result is noted at once, since a later step may raise."""
+    failures = []
+    for result in upgrade.next_hosts():
+        note_results(test, [result])
+        if result.outcome == FAILED and not accepted.accepts(result):
+            failures.append(result)
+    return failures
 
 
 def _difference(cluster: Cluster, settings: Settings, old: str, new: str) -> str:

@@ -42,6 +42,7 @@ def test_only_a_lost_grant_calls_for_a_rollout(
         for folder, is_left in ((wider, True), (first, False)):
             upgrade = Upgrade(up, NextInputs({}, None, None, folder))
             assert upgrade.apply_around_hosts(lambda _: False, start_over=lambda: None) == is_left
+            assert list(upgrade.next_hosts()) == []
 
 
 def test_the_plan_is_judged_although_the_earlier_cluster_does_not_form(project: Project, tofu: Path) -> None:

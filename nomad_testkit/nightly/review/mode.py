@@ -33,6 +33,7 @@ from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.verdict import judge
+from nomad_testkit.scenarios.rollout.next_hosts import NEXT_HOST
 from nomad_testkit.settings import STARTS, Settings
 
 
@@ -225,6 +226,9 @@ def _refuse_another_start(settings: Settings) -> None:
 
 
 def _may_repeat_rollout(example: ExampleRun) -> bool:
-    failed = {test.subject for test in example.report.tests if test.bundled_module == ROLLOUT.name and test.bad}
+    tests = [test for test in example.report.tests if test.bundled_module == ROLLOUT.name and test.bad]
+    failed = {test.subject for test in tests}
+    if {one.subject for test in tests for one in test.results if one.outcome == FAILED} == {NEXT_HOST}:
+        return False  # over itself, the base has no change that its groups could miss
     # An untested base has the branch's AMIs, so its rollout would excuse their faults.
     return bool(failed and example.start.configuration) and UPGRADE not in failed and not example.start.gaps

@@ -30,11 +30,17 @@ from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_specifi
 from nomad_testkit.targets import remedy_for_ami
 from nomad_testkit.targets.aws.capacity import require_unweighted
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, INTERVAL, as_probe, aws_errors_as, describe_error
-from nomad_testkit.targets.aws.scaling_groups import launch_settings, scaling_groups, template_of
+from nomad_testkit.targets.aws.scaling_groups import (
+    LATEST,
+    launch_settings,
+    outdated_settings,
+    scaling_groups,
+    template_of,
+)
 from nomad_testkit.targets.base import as_target, find_image, group_of
 from nomad_testkit.wait import Deadline, wait_until
 
-_INTERFERING = ("AZRebalance", "AlarmNotification", "ScheduledActions")
+INTERFERING = ("AZRebalance", "AlarmNotification", "ScheduledActions")
 """The processes by which a group would terminate hosts that nobody has drained."""
 _SAME = ("InstanceType", "KeyName", "UserData", "KernelId", "RamdiskId", "EbsOptimized", "MetadataOptions")
 """The settings that launch configurations and launch templates name alike."""
@@ -91,10 +97,11 @@ def roll(
 
 
 def renew(cluster: Cluster, hosts: Collection[Host], *, within: float = WITHIN) -> list[Host]:
-    """Replace some hosts as `roll` does, by hosts of the latest version of their group's own launch template.
+    """Replace some hosts as `roll` does, by the hosts that their groups launch by themselves.
 
     This completes a `reapply`: the new hosts get its AMIs and its user data. There is no rollback, since the earlier
-    configuration is gone. Raise as `roll`.
+    configuration is gone. A group that is stuck on an outdated version of its launch template is moved to the newest,
+    so the caller has to judge that first. Raise as `roll`.
     """
     replacer = Replacer(cluster, True, within, _ignore)
     cluster.needs("ec2")
@@ -111,9 +118,9 @@ def renew(cluster: Cluster, hosts: Collection[Host], *, within: float = WITHIN) 
             own = {name: scaling[name] for name in stage}
             with Repairs() as repairs:
                 for group in own.values():
-                    suspend(cluster, group["AutoScalingGroupName"], _INTERFERING, repairs)
-                    if template := template_of(group):
-                        latest = source_of(group, {**template, "Version": "$Latest"})
+                    suspend(cluster, group["AutoScalingGroupName"], INTERFERING, repairs)
+                    if (template := template_of(group)) and outdated_settings(as_target(cluster.target).client, group):
+                        latest = source_of(group, {**template, "Version": LATEST})
                         update(cluster, group["AutoScalingGroupName"], **latest)
                 replaced += _replace_all(replacer, own, [host for host in left if host.instance.group in own], 1)
     except AWS_ERRORS as error:
@@ -232,7 +239,7 @@ def _roll_stage(
         try:
             with ExitStack() as templates:
                 for name, group in scaling.items():
-                    suspend(cluster, group["AutoScalingGroupName"], _INTERFERING, repairs)
+                    suspend(cluster, group["AutoScalingGroupName"], INTERFERING, repairs)
                     templates.enter_context(launching(cluster, group, data[name]))
                 return _replace_all(replacer, scaling, _outdated(cluster, scaling, ami), batch)
         except (TestkitError, *AWS_ERRORS) as error:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
-from functools import partial
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from functools import cache, partial
 from typing import Any
 
 from nomad_testkit.baseline.comparison import compare_views
@@ -16,10 +16,11 @@ from nomad_testkit.baseline.record import Record
 from nomad_testkit.baseline.wording import general
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import CheckFailed, TerraformError, full_message, headline
+from nomad_testkit.errors import CheckFailed, DeployError, TerraformError, full_message, headline
 from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
 from nomad_testkit.operations.rollout.rolling import stages
+from nomad_testkit.provision.terraform.changes.launch_sources import LaunchSource
 from nomad_testkit.provision.terraform.changes.next_apply import NextApply, NextInputs, next_apply_of
 from nomad_testkit.provision.terraform.changes.plan_verdict import PlanVerdict, instance_of, judge_plan, renewals
 from nomad_testkit.provision.terraform.changes.quorum_guard import host_losses
@@ -31,7 +32,10 @@ from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.results.result import DEFECT, FAILED, Result, merged
 from nomad_testkit.results.values import value_of
 from nomad_testkit.runs.run import Run
+from nomad_testkit.scenarios.rollout.extra_hosts import not_launched, try_extra_hosts
+from nomad_testkit.scenarios.rollout.next_hosts import judge_next_hosts, observe_next_host, sources_of
 from nomad_testkit.scenarios.views import views_without_hosts
+from nomad_testkit.targets.aws.errors import aws_errors_as
 from nomad_testkit.targets.base import as_target
 
 logger = logging.getLogger(__name__)
@@ -53,6 +57,12 @@ class Upgrade:
     why_too_small: str = ""
     """Why the cluster, as it was deployed, allows no rollout."""
     verdicts: list[PlanVerdict] = field(default_factory=list)
+    _sources: Mapping[str, LaunchSource] | None = None
+    """The groups as they were before the first apply; None until then."""
+    _has_settled: bool = True
+    _kept: tuple[NextApply, Json] | None = None
+    """A plan that is judged and not applied yet."""
+    _cleanup: ExitStack = field(default_factory=ExitStack)
 
     @property
     def failures(self) -> list[Result]:
@@ -75,8 +85,22 @@ class Upgrade:
 
     def plan(self) -> None:
         """Judge the plan, and change nothing."""
-        with self._next_apply() as next_apply:
-            self._whole_plan(next_apply)
+        with self._planned():
+            pass
+
+    def prepare(self) -> tuple[NextApply, Json]:
+        """Judge the plan, and keep it for `roll_out`. Until that or `close`, no other apply can begin."""
+        if self._kept is None:
+            with ExitStack() as stack:
+                next_apply = stack.enter_context(self._next_apply())
+                self._kept = next_apply, self._whole_plan(next_apply)
+                self._cleanup = stack.pop_all()
+        return self._kept
+
+    def close(self) -> None:
+        """Discard a plan that was kept."""
+        self._kept = None
+        self._cleanup.close()
 
     def apply_at_once(self, is_accepted: Callable[[Result], bool]) -> None:
         """Apply it to a cluster that is too small for a rollout, which has to stay healthy unless it loses hosts."""
@@ -86,20 +110,23 @@ class Upgrade:
             next_apply.accept(plan)
             if not self.obstacles(is_accepted):
                 loses_hosts = any(host_losses(plan, dict.fromkeys(holders(next_apply.state), 1)))
-                next_apply.apply(plan, settles=not (loses_hosts or next_apply.context.settings.apply_first))
+                self._has_settled = not (loses_hosts or next_apply.context.settings.apply_first)
+                self._note_sources()
+                next_apply.apply(plan, settles=self._has_settled)
 
     def apply_around_hosts(self, is_accepted: Callable[[Result], bool], start_over: Callable[[], object]) -> bool:
         """Judge the plan, and apply it if it gives the hosts nothing new. Return whether that makes a rollout needless.
 
         Only the apply shows a lost grant. It then calls `start_over`, since a rollout has to begin before the loss.
         """
-        with self._next_apply() as next_apply:
-            plan = self._whole_plan(next_apply)
-            if plan_reaches_hosts(plan) or next_apply.context.settings.apply_first:
-                return False
+        next_apply, plan = self.prepare()
+        if plan_reaches_hosts(plan) or next_apply.context.settings.apply_first:
+            return False
+        with self._planned():
             if self.obstacles(is_accepted):
                 return True
             old = self._views()
+            self._note_sources()
             next_apply.accept(plan)
             next_apply.apply(plan)
         new = self._views()
@@ -112,9 +139,9 @@ class Upgrade:
 
     def roll_out(self, begin: Callable[[], object]) -> None:
         """Apply it as an operator would: single instances one at a time, and then the rest. Call `begin` before."""
-        with self._next_apply() as next_apply:
-            plan = self._whole_plan(next_apply)
+        with self._planned() as (next_apply, plan):
             require_none(self.quorum_losses)
+            self._note_sources()
             singles = self._singles(plan or _unchanged(next_apply.state))
             if not (singles or next_apply.context.settings.apply_first):
                 next_apply.accept(plan)
@@ -129,10 +156,46 @@ class Upgrade:
                 self._renew(in_order(self.cluster, left)[0], singles)
         self._apply()
 
+    def next_hosts(self) -> Iterator[Result]:
+        """Judge what the groups launch, once a new configuration is applied.
+
+        A rollout goes on to launch these hosts. In a cluster that is too small for one, each group launches one here.
+        """
+        if self._sources is None:
+            return
+        fresh_plan = cache(self._plan_ignoring_nothing)
+        with aws_errors_as(DeployError, "the groups' next hosts cannot be checked"):
+            hosts = {
+                name: observe_next_host(self.cluster, source, self.old_amis, fresh_plan)
+                for name, source in sources_of(self.cluster).items()
+            }
+            yield from judge_next_hosts(hosts, self._sources)
+            if hosts and not self._has_settled:
+                not_launched(self.cluster, f"the apply may replace hosts, and waiting for them {self.why_too_small}")
+            elif self.why_too_small:
+                suspended = [name for name, source in self._sources.items() if source.is_suspended]
+                yield from try_extra_hosts(self.cluster, suspended)
+
+    def _note_sources(self) -> None:
+        if self.inputs.directory:  # a new AMI alone is rolled out with copies of the launch templates
+            self._sources = sources_of(self.cluster)
+
+    def _plan_ignoring_nothing(self) -> Json:
+        inputs = replace(self.inputs, remote_states=())  # the lower roots are applied already
+        with next_apply_of(self.cluster, inputs, _SECONDS, _log) as next_apply:
+            return next_apply.plan_ignoring_nothing()
+
+    @contextmanager
+    def _planned(self) -> Iterator[tuple[NextApply, Json]]:
+        """Use up the plan that was kept, or else a new one."""
+        planned, self._kept = self.prepare(), None
+        with self._cleanup:
+            yield planned
+
     @contextmanager
     def _next_apply(self) -> Iterator[NextApply]:
         try:
-            with next_apply_of(self.cluster, self.inputs, _SECONDS, lambda line: logger.info(redact(line))) as made:
+            with next_apply_of(self.cluster, self.inputs, _SECONDS, _log) as made:
                 made.on_plan = partial(self._judge, made)
                 yield made
         except TerraformError as error:
@@ -187,6 +250,10 @@ class Upgrade:
             plan = next_apply.first_plan(*options, in_stages=not options)
             next_apply.accept(plan)
             next_apply.apply(plan)
+
+
+def _log(line: str) -> None:
+    logger.info(redact(line))
 
 
 def _unchanged(state: State) -> Json:

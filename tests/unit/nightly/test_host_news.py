@@ -126,7 +126,7 @@ def test_a_grant_that_the_cloud_has_lost_calls_for_all_suites(cloud, is_lost, mo
     monkeypatch.setattr(Upgrade, "_next_apply", lambda _: nullcontext(next_apply))
     monkeypatch.setattr(Upgrade, "_whole_plan", lambda *_: {"resource_changes": []})
     monkeypatch.setattr(Upgrade, "_views", lambda _: new if next_apply.apply.called else old)
-    is_left = Upgrade(Mock(), Mock()).apply_around_hosts(lambda _: True, start_over)
+    is_left = Upgrade(Mock(), Mock(directory=None)).apply_around_hosts(lambda _: True, start_over)
     assert (is_left, start_over.called) == (not is_lost, is_lost)
 
 

@@ -19,11 +19,14 @@ from nomad_testkit.errors import DeployError, Lacking, UsageError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults import scaling
 from nomad_testkit.faults.recovery import has_faults, recover
+from nomad_testkit.faults.scaling import scaling_group
 from nomad_testkit.operations import hosts, roll, scale
 from nomad_testkit.operations.rollout import replacement
 from nomad_testkit.operations.rollout.rolling import launch_data, renew, stages
 from nomad_testkit.runs.run import run_folder
 from nomad_testkit.runs.tags import GROUP_TAG, RUN_TAG, tag_specification
+from nomad_testkit.scenarios.rollout import extra_hosts
+from nomad_testkit.targets.aws.scaling_groups import outdated_settings
 from nomad_testkit.targets.base import OnEc2
 
 RUN, NEW, ARM = "nt-20260101-00000a", "ami-0000000000000000b", "ami-0000000000000000c"
@@ -367,3 +370,36 @@ def test_renewed_hosts_get_the_latest_user_data_with_the_same_ami(scene: Scene, 
     found = [ec2.describe_instance_attribute(InstanceId=one.instance_id, Attribute="userData") for one in cluster.hosts]
     assert [one["UserData"].get("Value") for one in found] == [tonight] * 4
     assert (scene.described(*KEPT), has_faults(RUN)) == (before, False)
+
+
+@pytest.mark.parametrize("is_mixed", [False, True])
+@pytest.mark.parametrize(("version", "outdated"), [("$Default", ["ImageId"]), ("2", []), ("$Latest", [])])
+def test_only_an_outdated_group_is_changed(scene: Scene, version: str, outdated: list[str], is_mixed: bool) -> None:
+    template = {"LaunchTemplateId": scene.lab.template()}
+    scene.target.ec2.create_launch_template_version(**template, SourceVersion="1", LaunchTemplateData={"ImageId": NEW})
+    source: dict[str, Any] = {"LaunchTemplate": {**template, "Version": version}}
+    if is_mixed:
+        source = {"MixedInstancesPolicy": {"LaunchTemplate": {"LaunchTemplateSpecification": source["LaunchTemplate"]}}}
+    scene.group("servers", 2, **source)
+    cluster, before = scene.cluster(), scene.described(*SOURCES)
+    assert outdated_settings(scene.target.client, scaling_group(cluster, "servers")) == outdated
+    renew(cluster, cluster.hosts[:1])
+    assert (scene.described(*SOURCES) != before) == bool(outdated)
+
+
+@pytest.mark.parametrize(
+    ("suspended", "before", "failed"), [([], [], []), (["web"], [], [("web",)]), (["web"], ["web"], [])]
+)
+def test_each_group_launches_an_extra_host_and_removes_it(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, suspended: list[str], before: list[str], failed: list[tuple[str]]
+) -> None:
+    monkeypatch.setattr(extra_hosts, "await_new_hosts", scene.await_new_hosts)
+    for name in ("servers", "web"):
+        scene.group(name, 1)
+    for name in suspended:
+        scene.lab.autoscaling.suspend_processes(AutoScalingGroupName=name, ScalingProcesses=["Launch"])
+    cluster, kept = scene.cluster(), scene.described(*KEPT)
+    hosts = list(cluster.hosts)
+    assert [one.hosts for one in extra_hosts.try_extra_hosts(cluster, before)] == failed
+    assert scene.steps == ([] if suspended else [("web", 1)])
+    assert (cluster.hosts, scene.described(*KEPT), has_faults(RUN)) == (hosts, kept, False)

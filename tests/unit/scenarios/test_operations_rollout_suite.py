@@ -158,3 +158,18 @@ def test_after_a_lost_grant_the_rollout_gets_a_new_cluster(
     pytester.makepyfile("from nomad_testkit.suite.test_rollout import *")
     result = pytester.runpytest_inprocess(f"--nomad-from-infrastructure={write(pytester.path / 'old', main='')}")
     assert (result.parseoutcomes(), done) == ({"passed": 1, "skipped": 1}, ["deploy", "destroy"] * 2)
+
+
+@pytest.mark.parametrize("is_rolled_out", [True, False])
+def test_the_rollout_applies_the_plan_that_was_judged(monkeypatch: pytest.MonkeyPatch, is_rolled_out: bool) -> None:
+    copy, plan = MagicMock(), Mock(return_value={"resource_changes": []})
+    next_apply = copy.__enter__.return_value
+    next_apply.context.settings.apply_first = ()
+    monkeypatch.setattr(Upgrade, "_next_apply", lambda _: copy)
+    monkeypatch.setattr(Upgrade, "_whole_plan", plan)
+    upgrade = Upgrade(Mock(hosts=[]), Mock(directory=None))
+    upgrade.prepare()
+    if is_rolled_out:
+        upgrade.roll_out(Mock())
+    upgrade.close()
+    assert (plan.call_count, next_apply.apply.called, copy.__exit__.call_count) == (1, is_rolled_out, 1)

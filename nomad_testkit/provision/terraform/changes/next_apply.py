@@ -30,7 +30,7 @@ from nomad_testkit.errors import (
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.files.private import replace_private
-from nomad_testkit.interrupts import deferred, termination_raises
+from nomad_testkit.interrupts import deferred
 from nomad_testkit.operations.health import WITHIN, require_healthy
 from nomad_testkit.provision.apply import Context, create_key_pair
 from nomad_testkit.provision.tag_in_use import claim_name, claim_tags, refuse_tags_in_use
@@ -38,6 +38,7 @@ from nomad_testkit.provision.terraform.account.first_stage import applied_so_far
 from nomad_testkit.provision.terraform.account.lookups import explain_failure
 from nomad_testkit.provision.terraform.account.remote_states import answers_of
 from nomad_testkit.provision.terraform.account.setup import with_lower_roots
+from nomad_testkit.provision.terraform.changes.ignored_changes import stop_ignoring
 from nomad_testkit.provision.terraform.changes.quorum_guard import quorum_risks
 from nomad_testkit.provision.terraform.changes.regrouping import (
     UNGROUPED,
@@ -105,10 +106,10 @@ class NextInputs:
 
 @contextmanager
 def next_apply_of(cluster: Cluster, inputs: NextInputs, within: float, progress: Progress) -> Iterator[NextApply]:
-    """Yield an apply whose copy is ready to be planned. Raise as `reapply`."""
+    """Yield an apply whose copy is ready to be planned. The caller handles signals. Raise as `reapply`."""
     run, target, ami = Run.find(cluster.run_id), as_target(cluster.target), inputs.ami
     deadline = Deadline.after(within)
-    with termination_raises(), _next_folder(run, cluster) as (earlier, scratch):
+    with _next_folder(run, cluster) as (earlier, scratch):
         settings = next_settings(
             earlier,
             target,
@@ -198,6 +199,11 @@ class NextApply:
                 if self._is_staged:
                     return plan
             return self._plan(runner, options=options)
+
+    def plan_ignoring_nothing(self) -> dict[str, Any]:
+        """Plan as if no group or template had `ignore_changes`. The copy must not be applied afterwards."""
+        stop_ignoring(self._workspace)
+        return self.first_plan("-refresh=false", in_stages=False)
 
     @property
     def servers(self) -> dict[str, dict[str, int]]:

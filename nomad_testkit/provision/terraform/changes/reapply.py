@@ -14,6 +14,7 @@ from nomad_testkit.errors import (
     UsageError,
 )
 from nomad_testkit.events import Progress
+from nomad_testkit.interrupts import termination_raises
 from nomad_testkit.provision.terraform.changes.next_apply import NextInputs, next_apply_of
 from nomad_testkit.provision.terraform.changes.rollout_watch import RolloutWatch
 from nomad_testkit.provision.terraform.changes.second_plan import Change
@@ -90,7 +91,7 @@ def reapply(
     inputs = NextInputs(
         values, _chosen_ami(ami, values, amis), amis, directory, var_files, allow_outside, provider_version or {}
     )
-    with next_apply_of(cluster, inputs, within, say) as next_apply:
+    with termination_raises(), next_apply_of(cluster, inputs, within, say) as next_apply:
         next_apply.allow_quorum_loss = allow_quorum_loss
         plan = next_apply.first_plan()
         next_apply.accept(plan)
