@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from nomad_testkit.audit import Finding
 from nomad_testkit.baseline.comparison import has_finding
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import OBSERVATION, Record
+from nomad_testkit.baseline.record import EFFECT, OBSERVATION, UNIT, UNITS, Record, kind_of
 from nomad_testkit.baseline.renaming import without_log_text
 from nomad_testkit.results.acceptances import EVERY_LOSS, accepting, utc_today
 from nomad_testkit.results.result import Result
@@ -38,6 +38,12 @@ class Acceptance:
             return False
         if loss.section == OBSERVATION:
             return bool(group.why_unseen(loss.key))
+        written = group.written.get(loss.section, {})
+        if kind_of(loss.section) == UNIT:
+            effect = group.written.get(loss.section.replace(UNIT, EFFECT, 1), {})
+            return UNITS in group.written and {**written, **effect}.get(str(loss.old)) in (None, loss.new)
+        if written.get(loss.key):
+            return False  # a secret that the agent does not report
         if loss.hosts and loss.key in (group.uneven or {}).get(loss.section, ()):
             return True
         return group.sections.get(loss.section, {}).get(loss.key) == loss.new

@@ -31,6 +31,9 @@ from nomad_testkit.baseline.record import (
     kind_of,
 )
 from nomad_testkit.baseline.renaming import renamed_units, with_group_names, with_units, without_log_text
+from nomad_testkit.baseline.settings.echoes import without_echoes
+from nomad_testkit.baseline.settings.of_agents import AgentSettings
+from nomad_testkit.baseline.settings.of_units import compare_units, under_one_subject
 from nomad_testkit.baseline.sources.agents import VERSION, respelled
 from nomad_testkit.baseline.sources.findings import is_new, known_as, rule_of
 from nomad_testkit.baseline.views.alignment import aligned
@@ -83,7 +86,8 @@ def compare(old: Record, new: Record) -> Comparison:
             detail = one.detail or new.details.get((name, one.section, one.key), "")
             differences.append(replace(one, detail=detail))
     of_views = compare_views(old, new)
-    return Comparison([*differences, *of_views.differences], [*not_compared, *of_views.not_compared])
+    edits = without_echoes([*differences, *of_views.differences])
+    return Comparison(list(map(under_one_subject, edits)), [*not_compared, *of_views.not_compared])
 
 
 def compare_views(old: Record, new: Record) -> Comparison:
@@ -115,6 +119,7 @@ def _of_group(name: str, old: Group, new: Group, is_resized: bool) -> Comparison
         of_some = _lost_on_some_hosts(name, section, old, new, {one.key for one in of_all if one.is_loss})
         differences += [one for one in of_all if all(one.key != loss.key for loss in of_some)]
         differences += of_some
+    differences += compare_units(name, old, new)
     return Comparison(differences, not_compared)
 
 
@@ -124,6 +129,14 @@ def _of_section(name: str, section: str, old: Group, new: Group, is_resized: boo
         if _was_observed(section, old):
             yield Difference(name, OBSERVATION, section, True, None, is_loss=True, detail=why)
         return
+    found = list(_by_kind(name, section, old, new, is_resized))
+    if kind_of(section) == CONFIG and (found or old.written.get(section) != new.written.get(section)):
+        settings = AgentSettings(section, old, new)
+        found = [*settings.judged(found), *settings.lost_secrets(name)]
+    yield from found
+
+
+def _by_kind(name: str, section: str, old: Group, new: Group, is_resized: bool) -> Iterator[Difference]:
     for key, before, now in _changes(section, old, new):
         if section == UNITS and new.definitions.get(key) == MASKED:
             yield Difference(name, section, key, "active", MASKED, is_loss=False)
@@ -208,9 +221,6 @@ def _is_explained(section: str, key: str, old: Group, new: Group, is_resized: bo
         return is_resized and rule_of(key) in _rules_of_clusters()
     if kind == METRICS:  # a single server has no followers to report on
         return old.hosts > 1 and new.hosts == 1 and any(role.endswith("_servers") for role in new.roles)
-    if kind == CONFIG:
-        before, now = old.sections.get(section, {}), new.sections.get(section, {})
-        return bool(now) and before.get(VERSION) != now.get(VERSION) and _is_retired(key, now)
     # The agents' fingerprints are theirs to rename; the drivers and the configuration show what is gone.
     return kind == NODE and key.startswith("attr.") and _version(old) != _version(new)
 
@@ -223,18 +233,6 @@ def _rules_of_clusters() -> set[str]:
 
 def _version(group: Group) -> list[Value]:
     return [group.sections.get(f"{CONFIG} {agent}", {}).get(VERSION) for agent in ("nomad", "consul")]
-
-
-def _is_retired(key: str, now: Facts) -> bool:
-    """Return whether an agent no longer has a setting: it reports one that is only unset, or its empty block."""
-    parts = key.split(".")
-    if any(".".join(parts[:length]) in now for length in range(1, len(parts) + 1)):
-        return False
-    # The agents' own names begin with a capital letter, and the first one that is missing tells whose name is gone.
-    for length, part in enumerate(parts, 1):
-        if not any(other.startswith(".".join(parts[:length]) + ".") for other in now):
-            return part[:1].isupper()
-    return False
 
 
 def has_finding(record: Record, rule: str, found: str) -> bool:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.configuration import read_files
 from nomad_testkit.baseline import wording
 from nomad_testkit.baseline.record import (
     CONFIG,
@@ -24,8 +25,10 @@ from nomad_testkit.baseline.record import (
     WARNINGS,
     Facts,
 )
+from nomad_testkit.baseline.settings import agent_names
 from nomad_testkit.baseline.sources import agents, firewall, logs
 from nomad_testkit.baseline.sources import host as shell
+from nomad_testkit.baseline.sources.directives import Directives
 from nomad_testkit.cluster.agent_logs import logged
 from nomad_testkit.cluster.log_lines import from_journal, messages
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess, headline
@@ -33,7 +36,7 @@ from nomad_testkit.files.scripts import sections
 from nomad_testkit.redaction import redact
 
 if TYPE_CHECKING:
-    from nomad_testkit.agents.agent import AgentName
+    from nomad_testkit.agents.agent import Agent, AgentName
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.cluster.host import Host
 
@@ -58,6 +61,10 @@ class Look:
     """The end of each failed unit's journal."""
     logs: dict[str, list[logs.Kind]] = field(default_factory=dict)
     """By the program that has logged them."""
+    written: dict[str, Facts] = field(default_factory=dict)
+    context: Mapping[str, Facts] = field(default_factory=dict)
+    unapplied: set[str] = field(default_factory=set)
+    """The settings that this machine has not put into effect."""
 
 
 def general_for(host: Host) -> agents.General:
@@ -147,6 +154,7 @@ def _through_shell(look: Look, cluster: Cluster, host: Host, probes: Mapping[str
     look.sections[UNITS] = shell.active_units(look.units, general)
     look.definitions = shell.definitions(output, look.units, general)
     look.sections[HOST] = shell.settings(output, general)
+    _add_written(look, host, output, running)
     for unit in look.units:
         if unit.is_wanted and unit.pid:
             limits = shell.process_limits(output, unit.pid) | shell.unit_limits(output, unit)
@@ -185,6 +193,18 @@ def _through_shell(look: Look, cluster: Cluster, host: Host, probes: Mapping[str
             look.unseen[f"{TASK} {driver}"] = "the probe's process was not found"
         else:
             look.sections[f"{TASK} {driver}"] = seen
+
+
+def _add_written(look: Look, host: Host, output: shell.Output, running: Mapping[AgentName, Agent]) -> None:
+    general = general_for(host)
+    loaded = [unit.name for unit in look.units if unit.properties.get("LoadState") == "loaded"]
+    names = {unit: wording.safe_key(general(unit)) for unit in loaded}
+    names |= {agent.unit: name for name, agent in running.items() if agent.unit}
+    directives = Directives(output, names, general)
+    look.written, look.context, look.unapplied = directives.written, directives.context, directives.unapplied
+    files = read_files(host.ssh, [path for agent in running.values() for path in agent.config_paths])
+    for name, agent in running.items():
+        look.written[f"{CONFIG} {name}"] = agent_names.written(agent, files, general)
 
 
 def _names(cluster: Cluster, host: Host) -> list[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from http import HTTPStatus
 
 from nomad_testkit.baseline.record import (
@@ -10,24 +9,24 @@ from nomad_testkit.baseline.record import (
     CONFIG,
     ERRORS,
     FINDINGS,
+    HOST,
     JOBS,
     LIMITS,
     PORTS,
     REACH,
     RUNS_ON,
     SUCCEEDS,
+    TASK,
     TIMERS,
     VARIES,
     WARNINGS,
     Value,
     kind_of,
 )
+from nomad_testkit.baseline.settings.defaults import SYSCTL, is_default
 from nomad_testkit.baseline.sources.findings import is_clearly_worse
 from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED, UNLIMITED
 
-_LIMIT = re.compile(r"(?i)limit|max|threshold|burst|conns|watches|instances|backlog")
-_NOT_A_CAPACITY = re.compile(r"(?i)time|ttl|age\b|interval|duration|delay|stale|wait|rotate|port")
-"""A shorter wait or fewer old files are choices; a lower limit refuses work."""
 _NOTHING: tuple[Value, ...] = (None, "", [], False, "false", "0s", "null", "None", "default", "dc1", "global")
 """Also what jq and the AWS CLI print for a missing value, and the agents' names for an unset pool or place."""
 
@@ -60,15 +59,18 @@ def is_loss(section: str, key: str, old: Value, new: Value) -> bool:
     if kind == JOBS and isinstance(old, int):
         # The status of a page. A job's file may have changed since, and with it its paths and who may read them.
         return old < HTTPStatus.BAD_REQUEST and isinstance(new, int) and new >= HTTPStatus.INTERNAL_SERVER_ERROR
+    if kind == HOST and kind_of(key) == SYSCTL:
+        name = key.partition(" ")[2]
+        return old is not None and not is_default(SYSCTL, name, old) and (new is None or is_default(SYSCTL, name, new))
     if is_set(old) and not is_set(new):
-        # For the kernel and for limits, 0 is a value like any other.
+        # For limits, 0 is a value like any other.
         return kind == CONFIG or new is None or isinstance(new, bool | str | list)
     if isinstance(old, list) and isinstance(new, list):
         if kind == PORTS:
             return ANYWHERE not in new and not set(old) <= set(new)
         return set(new) < set(old)
-    is_limit = kind == LIMITS or (_LIMIT.search(key) and not _NOT_A_CAPACITY.search(key))
-    return bool(is_limit) and _is_much_lower(_number(old), _number(new))
+    # The numbers of a process are its resource limits.
+    return kind in (LIMITS, TASK) and _is_much_lower(_number(old), _number(new))
 
 
 def _number(value: Value) -> Value:
@@ -76,6 +78,6 @@ def _number(value: Value) -> Value:
 
 
 def _is_much_lower(old: Value, new: Value) -> bool:
-    if isinstance(new, bool) or not isinstance(new, int | float) or new < 0:  # the agents write -1 for no limit
+    if isinstance(new, bool) or not isinstance(new, int | float):
         return False
     return old == UNLIMITED or (isinstance(old, int | float) and 2 * new < old)

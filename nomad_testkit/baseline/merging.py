@@ -41,6 +41,8 @@ class HostFacts:
     definitions: Mapping[str, str] = field(default_factory=dict)
     doubtful: set[tuple[str, str]] = field(default_factory=set)
     """The errors that occur now, and count if they recur."""
+    written: Mapping[str, Facts] = field(default_factory=dict)
+    context: Mapping[str, Facts] = field(default_factory=dict)
 
     def add(self, section: str, key: str, value: Value, detail: str = "") -> None:
         """Add a fact."""
@@ -53,7 +55,7 @@ def over_time(looks: Sequence[Look]) -> HostFacts:
     """Return the facts of the last look; what the one before it contradicts is seen only at times."""
     last, before = looks[-1], looks[-2:][0]
     found = HostFacts({name: dict(facts) for name, facts in last.sections.items()}, unseen=dict(last.unseen))
-    found.definitions = last.definitions
+    found.definitions, found.written, found.context = last.definitions, last.written, last.context
     for section in _COME_AND_GO:
         if section in last.sections and section in before.sections:
             for key in last.sections[section].keys() ^ before.sections[section].keys():
@@ -115,8 +117,22 @@ def as_group(hosts: Mapping[str, HostFacts], roles: tuple[str, ...]) -> Group:
         unseen=unseen_on(facts),
         uneven=uneven,
         definitions=dict(set.intersection(*(set(one.definitions.items()) for one in facts))),
-        members={name: Group(one.sections, 1, roles, one.unseen) for name, one in hosts.items()},
+        members={
+            name: Group(one.sections, 1, roles, one.unseen, written=one.written, context=one.context)
+            for name, one in hosts.items()
+        },
+        written=written_on([one.written for one in facts if one.written]),
     )
+
+
+def written_on(hosts: Sequence[Mapping[str, Facts]]) -> dict[str, Facts]:
+    """Return what the team has set on some hosts. A setting that only some of them have is there at times."""
+    found: dict[str, Facts] = {}
+    for section in {section for host in hosts for section in host}:
+        each = [host.get(section, {}) for host in hosts]
+        keys = sorted({key for facts in each for key in facts})
+        found[section] = {key: _common(section, [facts.get(key) for facts in each]) for key in keys}
+    return found
 
 
 def unseen_on(hosts: Sequence[HostFacts]) -> dict[str, str]:

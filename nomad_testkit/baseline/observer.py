@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
+from nomad_testkit import substitutions
 from nomad_testkit.audit import Report, audit
 from nomad_testkit.audit.result import apply_waivers
 from nomad_testkit.baseline import merging
@@ -24,6 +25,7 @@ from nomad_testkit.baseline.record import (
     METRICS,
     TASK,
     TASK_STARTS,
+    UNIT,
     Facts,
     Group,
     Record,
@@ -39,6 +41,7 @@ from nomad_testkit.errors import WaitTimeout
 from nomad_testkit.jobs.probes import Probe
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.words import short_list
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.agent import AgentName
@@ -51,7 +54,7 @@ LOSS_SECONDS = 60.0
 _METRICS_SECONDS = 45.0
 """The agents collect metrics in intervals of ten seconds, unless that is configured."""
 _THREADS = 16
-_NEVER_LATE = (CONFIG, LIMITS)
+_NEVER_LATE = (CONFIG, LIMITS, UNIT)
 
 
 class Observer:
@@ -118,6 +121,10 @@ class Observer:
                 for (section, key), text in one.details.items():
                     details[name, section, key] = text
         return Record(groups, self._cluster.target.name, recorded_name(self._cluster.example), details)
+
+    def unapplied(self) -> list[str]:
+        """List the settings that this machine has not put into effect on some host."""
+        return sorted({name for looks in self._looks.values() for name in looks[-1].unapplied})
 
     def may_have_a_new_error(self, old: Record) -> bool:
         """Return whether an error occurs now that `old` does not have, and that counts if it recurs."""
@@ -228,4 +235,6 @@ def probed(
         if not is_enough(observer):
             # The interval of the first look has ended before the tasks started, and lacks their metrics.
             observer.complete(whole_intervals=2)
+        if names := short_list(observer.unapplied(), 6):
+            substitutions.record([f"settings that this machine cannot apply, judged by their text: {names}"])
         yield observer

@@ -31,6 +31,8 @@ FIREWALL, FINDINGS, JOBS = "firewall", "findings", "jobs"
 """The kinds of facts. A section's name is its kind, and then whose facts they are, as in ``config nomad``."""
 OF_EACH_HOST = (CONFIG, NODE, UNITS, LIMITS, PORTS, ROUTES, FIREWALL, HOST)
 """The kinds of facts that a host has whether or not it is the leader, or runs the probes."""
+UNIT, EFFECT, DEFAULTS = "unit", "effect", "defaults"
+"""Kinds of what is `written`: the text of a unit's directives, what systemd has made of them, and known defaults."""
 MASKED = "masked"
 TASK_STARTS = "it starts"
 """The key of the fact that a probe task runs."""
@@ -86,6 +88,8 @@ class Group:
     """Each host alone, by its name. It is not stored."""
     context: Mapping[str, Facts] = field(default_factory=dict, compare=False, repr=False)
     """Facts that may explain a difference, and are neither compared nor stored."""
+    written: Mapping[str, Facts] = field(default_factory=dict)
+    """What the team has set for its agents and units, or in its files. Release 0.7 neither stores nor reads it."""
 
     def is_on_every_host(self, section: str, key: str) -> bool:
         """Return whether all hosts are known to have had one of its facts."""
@@ -105,6 +109,8 @@ class Group:
             described["uneven"] = {section: sorted(keys) for section, keys in sorted(self.uneven.items())}
         if self.definitions:
             described["definitions"] = dict(sorted(self.definitions.items()))
+        if self.written:
+            described["written"] = {key: dict(sorted(facts.items())) for key, facts in sorted(self.written.items())}
         return described
 
     def why_unseen(self, section: str) -> str:
@@ -170,6 +176,7 @@ def _groups(stored: Mapping[str, Any]) -> dict[str, Group]:
             unseen=dict(group.get("unseen", {})),
             uneven={key: list(keys) for key, keys in group["uneven"].items()} if "uneven" in group else None,
             definitions=dict(group.get("definitions", {})),
+            written={key: _facts(key, values) for key, values in group.get("written", {}).items()},
         )
         for name, group in stored.items()
     }

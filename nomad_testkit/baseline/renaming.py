@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 
-from nomad_testkit.baseline.record import AT_TIMES, ERRORS, FINDINGS, MASKED, UNITS, WARNINGS, Group, Record
+from nomad_testkit.baseline.record import AT_TIMES, ERRORS, FINDINGS, MASKED, UNITS, WARNINGS, Facts, Group, Record
 from nomad_testkit.baseline.sources.logs import message_key
 
 _OF_AGENTS = [f"{kind} {agent}" for kind in (ERRORS, WARNINGS) for agent in ("consul", "nomad")]
@@ -37,16 +37,21 @@ def renamed_units(old: Group, new: Group) -> dict[str, str]:
 
 def with_units(group: Group, names: Mapping[str, str]) -> Group:
     """Rename some units of a group, also in the sections with their limits and errors."""
-    sections = {}
-    for section, facts in group.sections.items():
-        kind, _, unit = section.partition(" ")
-        sections[f"{kind} {names[unit]}" if unit in names else section] = facts
+    sections = _with_sections(group.sections, names)
     if UNITS in sections:
         sections[UNITS] = {names.get(unit, unit): value for unit, value in sections[UNITS].items()}
     uneven = group.uneven
     if uneven and UNITS in uneven:
         uneven = {**uneven, UNITS: [names.get(unit, unit) for unit in uneven[UNITS]]}
-    return replace(group, sections=sections, uneven=uneven)
+    return replace(group, sections=sections, uneven=uneven, written=_with_sections(group.written, names))
+
+
+def _with_sections(sections: Mapping[str, Facts], names: Mapping[str, str]) -> dict[str, Facts]:
+    renamed = {}
+    for section, facts in sections.items():
+        kind, _, unit = section.partition(" ")
+        renamed[f"{kind} {names[unit]}" if unit in names else section] = facts
+    return renamed
 
 
 def with_group_names(group: Group, partners: Mapping[str, str]) -> Group:

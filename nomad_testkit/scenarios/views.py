@@ -9,10 +9,12 @@ from contextlib import suppress
 from dataclasses import replace
 
 from nomad_testkit.baseline.look import general_for
+from nomad_testkit.baseline.merging import written_on
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, FILES, Group, Record
 from nomad_testkit.baseline.views.cloud import cloud_view
 from nomad_testkit.baseline.views.comparison import LEAKS
-from nomad_testkit.baseline.views.files import OTHER_FILES, PROGRAMS, SETTINGS, WRITERS, files_of, script
+from nomad_testkit.baseline.views.files import OTHER_FILES, PROGRAMS, WRITERS, files_of, script
+from nomad_testkit.baseline.views.settings import SETTINGS
 from nomad_testkit.baseline.wording import without_run_id
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -86,7 +88,7 @@ def _files_of(hosts: Sequence[Host], deployment: Rendered | None) -> Group:
     with ThreadPoolExecutor(thread_name_prefix="nomad-testkit-files") as pool:
         groups = list(pool.map(of_one, hosts))
     merged = {name: dict(ChainMap(*(dict(one.sections[name]) for one in groups))) for name in groups[0].sections}
-    return replace(groups[0], sections=merged)
+    return replace(groups[0], sections=merged, written=written_on([one.written for one in groups]))
 
 
 def _run(host: Host, command: str) -> Mapping[str, str]:

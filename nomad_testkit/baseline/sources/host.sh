@@ -43,7 +43,7 @@ section container; cat /run/systemd/container
 section units
 units=$(systemctl list-units --all --type=service,timer,socket,path --plain --no-legend | cut -d ' ' -f 1)
 properties=Id,LoadState,ActiveState,SubState,UnitFileState,FragmentPath,Transient,MainPID,NRestarts,TasksMax,MemoryMax
-properties=$properties,Triggers,TriggeredBy,BusName,WantedBy
+properties=$properties,Triggers,TriggeredBy,BusName,WantedBy,DropInPaths
 # shellcheck disable=SC2086
 shown=$(systemctl show -p $properties -- $units); echo "$shown"
 section default-tasks; systemctl show -p DefaultTasksMax | cut -d= -f2-
@@ -59,6 +59,35 @@ for unit in $(echo "$shown" | awk -v RS= '
   section "journal $unit"; journalctl -b -q --no-pager -o short-unix -n 200 -u "$unit" | tail -c 32768
   section "definition $unit"; systemctl cat -- "$unit"
 done
+
+# The team's directives may be in any unit that is enabled or runs, or that has a file which no package owns.
+packaged=$({
+  cat /var/lib/dpkg/info/*.list
+  echo "$shown" | sed -nE 's/^(FragmentPath|DropInPaths)=//p' | xargs rpm -qfl
+} | grep -F /systemd/system/ | sed -n 's|^/usr||; /^\//p' | sort -u)
+section "packaged units"; echo "$packaged"
+# shellcheck disable=SC2046
+all=$(systemctl show --all -- $(printf '%s\n\n%s\n' "none $packaged" "$shown" | awk -v RS= '
+  NR == 1 { for (i = 1; i <= NF; i++) { packaged[$i]; packaged["/usr" $i] }; next }
+  {
+    wanted = /UnitFileState=enabled|MainPID=[1-9]|TriggeredBy=[^\n]*\.timer/
+    for (i = 1; i <= NF; i++) {
+      if ($i ~ /^Id=/) id = substr($i, 4)
+      path = $i; sub(/^[A-Za-z]*=/, "", path)
+      if (path ~ /^\/(etc|usr|lib|opt)\// && !(path in packaged)) wanted = 1
+    }
+    if (wanted && /LoadState=loaded/) print id
+  }') | grep -vE '^(Exec|SetCredential|StandardInputData|[A-Za-z]*Timestamp)')
+section properties; printf '%s\n' "$all"
+section defaults; systemctl show --all no-such-unit.service no-such-unit.timer
+for file in $(printf '%s\n' "$all" | sed -nE 's/^(FragmentPath|DropInPaths)=//p'); do
+  section "unit file $file"; cat "$file"
+done
+for file in $(printf '%s\n' "$all" | sed -nE 's/^EnvironmentFiles?=(\S+).*/\1/p'); do
+  section "environment $file"
+  [ ! -f "$file" ] || sed -nE "s/^\s*([A-Z_][A-Z0-9_]*|[a-z_]+)=[\"']*[^\"'= ].*/\1=set/p" "$file"
+done
+
 section masked
 for link in /etc/systemd/system/*.timer; do
   [ "$(readlink "$link")" = /dev/null ] || continue
@@ -83,6 +112,12 @@ section mounts; findmnt -rn -o TARGET --fstab | while read -r target; do ! mount
 section sysctls
 cat /etc/sysctl.conf /etc/sysctl.d/*.conf | sed -nE 's/^\s*-?([a-z][A-Za-z0-9_.-]+)\s*=.*/\1/p' | sort -u |
   while read -r name; do value=$(cat "/proc/sys/$(echo "$name" | tr . /)") && echo "$name $value"; done
+section "simulated sysctls"
+[ ! -d /proc/sys/.real ] || for file in /etc/sysctl.conf /etc/sysctl.d/*.conf; do
+  sed -nE 's/^\s*-?([a-z][A-Za-z0-9_./-]+)\s*=.*/\1/p' "$file" | while read -r name; do
+    case $(readlink -e "/proc/sys/$(echo "$name" | tr . /)") in /proc/sys/.real/*) ;; *) echo "$name $file";; esac
+  done
+done
 section resolves; resolves
 
 echo "$allocations" | while read -r driver id; do [ -z "$id" ] || task "$driver" "$id"; done

@@ -7,40 +7,52 @@ import re
 from collections.abc import Iterator
 
 from nomad_testkit.baseline.record import Group
+from nomad_testkit.baseline.settings.of_files import FileSettings
 from nomad_testkit.baseline.views.delta import Delta, items_of, unequal
-from nomad_testkit.baseline.views.files import AVAILABLE, CALLED, OTHER_FILES, PROGRAMS, SETTINGS, WRITERS
-from nomad_testkit.baseline.views.settings import IN_EFFECT
+from nomad_testkit.baseline.views.files import AVAILABLE, BLANK, CALLED, MODES, OTHER_FILES, PROGRAMS, WRITERS
+from nomad_testkit.baseline.views.settings import SETTINGS
 from nomad_testkit.baseline.wording import in_words
 
+_REFUSES_SHARED = re.compile(r"/etc/(logrotate|cron)\.d/[^/]+")
 _IN_PATH = re.compile(r"/usr(/local)?/s?bin/[^/]+")
 
 
 def compare_files(section: str, old: Group, new: Group) -> Iterator[Delta]:
     """Yield the differences of one section."""
-    before, now = old.sections[section], new.sections[section]
-    for key, was, value in unequal(before, now):
+    if section == SETTINGS:
+        # The settings of a file that is new or gone share its fate.
+        yield from FileSettings(old, new).deltas(old.sections[OTHER_FILES].keys() ^ new.sections[OTHER_FILES].keys())
+        return
+    for key, was, value in unequal(old.sections[section], new.sections[section]):
         if section == WRITERS:
             yield from _of_writers(key, old, new)
-        elif section == SETTINGS:
-            # A setting of a file that is gone shares its fate.
-            if value or not _is_gone(key.rpartition(" of ")[2], old, new):
-                has_moved = value is None and any(_is_namesake(key, other) for other in now.keys() - before.keys())
-                yield Delta(key, was, value, was == IN_EFFECT and not has_moved)
-        elif was is None:
+        elif was is None and key not in old.sections[PROGRAMS]:
             yield _of_new_file(key, old, new)
         elif value is None:
-            successor = _successor(section, key, old, new)
-            why = "it is no longer executable" if key in new.sections[OTHER_FILES] else ""
-            yield Delta(key, True, None, not successor, f"{successor} has taken its place" if successor else why)
+            yield _of_missing_file(section, key, old, new)
 
 
-def _is_gone(path: str, old: Group, new: Group) -> bool:
-    return path in old.sections[OTHER_FILES] and path not in new.sections[OTHER_FILES]
+def _of_missing_file(section: str, path: str, old: Group, new: Group) -> Delta:
+    if successor := _successor(section, path, old, new):
+        change = f"is now executable{_modes(path, old, new)}" if successor == path else f"is replaced by {successor}"
+        return Delta(path, True, None, False, f"{successor} has taken its place", sentence=f"{path} {change}")
+    if path in new.sections[OTHER_FILES]:
+        sentence = f"{path} is no longer executable{_modes(path, old, new)}"
+        return Delta(path, True, None, True, "it is no longer executable", sentence=sentence)
+    return Delta(
+        path,
+        True,
+        None,
+        True,
+        sentence=f"{path} is now empty" if path in new.context.get(BLANK, ()) else f"{path} is gone",
+    )
 
 
-def _is_namesake(setting: str, other: str) -> bool:
-    """Return whether another file has a setting; that of a family has no effect outside of it."""
-    return " of /" in setting and setting.rpartition(" of ")[0] == other.rpartition(" of ")[0]
+def _modes(path: str, old: Group, new: Group) -> str:
+    before, now = (str(group.written.get(MODES, {}).get(path)) for group in (old, new))
+    if not now.isdigit() or before == now:
+        return ""
+    return f" ({before} -> {now})" if before.isdigit() else f" ({now})"
 
 
 def _of_new_file(path: str, old: Group, new: Group) -> Delta:
@@ -52,8 +64,15 @@ def _of_new_file(path: str, old: Group, new: Group) -> Delta:
                 and posixpath.basename(other) == name
                 and programs[other] != programs.get(path)
             ):
-                return Delta(path, None, True, True, f"it overrides {other}")
-    return Delta(path, None, True)
+                return Delta(
+                    path,
+                    None,
+                    True,
+                    True,
+                    f"it overrides {other}",
+                    sentence=f"{path} is new, and it overrides {other} in PATH",
+                )
+    return Delta(path, None, True, sentence=f"{path} is new")
 
 
 def _successor(section: str, path: str, old: Group, new: Group) -> str:
@@ -85,4 +104,23 @@ def _of_writers(path: str, old: Group, new: Group) -> Iterator[Delta]:
     is_shared = is_known and any(one.startswith("the group ") for one in added)
     if "anyone" in added or is_shared or path in old.sections[PROGRAMS]:
         items = tuple(f"is writable by {one}" for one in sorted(added))
-        yield Delta(path, f"writable by {in_words(before)}", f"writable by {in_words(now)}", True, items=items)
+        modes = _modes(path, old, new)
+        sentence = f"{path} is now {_who_writes(added, has_new_mode=bool(modes))}{modes}"
+        if (reader := _REFUSES_SHARED.fullmatch(path)) and ("anyone" in added or is_shared):
+            sentence += f", so {reader[1]} ignores it"
+        yield Delta(
+            path,
+            f"writable by {in_words(before)}",
+            f"writable by {in_words(now)}",
+            True,
+            items=items,
+            sentence=sentence,
+        )
+
+
+def _who_writes(added: set[str], *, has_new_mode: bool) -> str:
+    if "anyone" in added:
+        return "world-writable"
+    if has_new_mode and all(one.startswith("the group ") for one in added):
+        return "group-writable"
+    return f"writable by {' and '.join(sorted(added))}"

@@ -11,16 +11,26 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from nomad_testkit.baseline.record import Group, Value
+from nomad_testkit.baseline.settings.of_files import written_in
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.sources.host import writers
-from nomad_testkit.baseline.views.settings import IN_EFFECT, is_merged, lines_of, merged_settings, setting_names
+from nomad_testkit.baseline.views.settings import (
+    IN_EFFECT,
+    SETTINGS,
+    is_merged,
+    lines_of,
+    merged_settings,
+    setting_names,
+)
 from nomad_testkit.baseline.wording import checksum, safe_key
 from nomad_testkit.files import scripts
 from nomad_testkit.redaction import redact
 
-PROGRAMS, SETTINGS, OTHER_FILES, WRITERS = "programs", "settings", "files", "writers"
-AVAILABLE, CALLED = "available", "called"
-"""The context of a group: the program of each name in PATH, and those that the team's files call."""
+PROGRAMS, OTHER_FILES, WRITERS = "programs", "files", "writers"
+MODES = "modes"
+"""What is `written` has the mode of each file, only to describe a change of its writers."""
+AVAILABLE, CALLED, BLANK = "available", "called", "blank"
+"""The context of a group: the program of each name in PATH, those that the team's files call, and empty files."""
 
 _SKIPPED = (
     r"/etc/(alternatives|ssl/certs|pki/ca-trust/extracted|rc.\.d|selinux|apparmor\.d|fonts|lvm|apt|yum\.repos\.d|dpkg)",
@@ -33,6 +43,8 @@ _SKIPPED = (
 """What the system generates, what only a build needs, and state."""
 _BY_EFFECT = re.compile(r"/(etc|usr/lib)/systemd/(system|user)/.*|.*/(nomad|consul)[^/]*(/.*)?|/etc/resolv\.conf")
 """Units and the agents' files, whose effect the record has."""
+_BESIDE_AN_AGENT = re.compile(r"/etc/(default|sysconfig|logrotate\.d)/.*|(?!.*/systemd/).*\.(env|conf|ya?ml)")
+"""Files that may be named after an agent, and are not its configuration."""
 _OF_THE_KIT = re.compile(r"(?i)embedded.ec2|nomad.testkit")
 """In the name or the first lines of what the embedded EC2 adds, which the next release may change."""
 _RUN_BY_PLACE = re.compile(r"/var/lib/cloud/scripts/.*|/etc/cron\.\w+ly/.*")
@@ -73,6 +85,7 @@ def files_of(output: Mapping[str, str], general: General) -> Group:
     in_path = output["programs"].split("\n")
     found: dict[str, dict[str, Value]] = {PROGRAMS: {}, OTHER_FILES: {}, WRITERS: {}}
     found[SETTINGS] = dict(merged_settings(texts, kernel))
+    with_settings = {path: path for path in texts.keys() & {"/etc/environment"}}
     for entry in entries:
         path, name, text = entry.path, named(entry.path), texts.get(entry.path, "")
         if entry.own_kind in "fd" and not entry.mode & stat.S_ISVTX and writers(entry.status) != ["root"]:
@@ -86,20 +99,34 @@ def files_of(output: Mapping[str, str], general: General) -> Group:
                 found[SETTINGS] |= {f"{safe_key(one)} of {name}": IN_EFFECT for one in names}
             if lines_of(text):
                 found[OTHER_FILES][name] = _sketch(text, general)
+        is_read = path in texts and is_text and name not in found[PROGRAMS] and not is_merged(path)
+        if is_read and (_BESIDE_AN_AGENT.fullmatch(path) or not _BY_EFFECT.fullmatch(path)):
+            with_settings[path] = name
     for one in setting_names(texts.get("/etc/environment", "")):  # which some systems have in a package
         found[SETTINGS][f"{safe_key(one)} of /etc/environment"] = IN_EFFECT
     available = {named(posixpath.basename(path)): named(path) for path in reversed(in_path)}
     words = {word for text in texts.values() for word in re.findall(r"/[\w./@+-]+", "\n".join(lines_of(text)))}
     called = dict.fromkeys(words & found[PROGRAMS].keys(), True)
-    return Group(found, context={AVAILABLE: available, CALLED: called})
+    blank = {named(path): True for path, text in texts.items() if not lines_of(text)}
+    more = {
+        path: text for path, text in _decoded(output.get("more texts", "")).items() if not _BY_EFFECT.fullmatch(path)
+    }
+    written = written_in(texts | more, with_settings | {path: named(path) for path in more}, general)
+    modes = {named(entry.path): f"{entry.mode:04o}" for entry in entries}
+    written[MODES] = {name: mode for name, mode in modes.items() if any(name in facts for facts in found.values())}
+    return Group(found, context={AVAILABLE: available, CALLED: called, BLANK: blank}, written=written)
+
+
+def _decoded(listing: str) -> dict[str, str]:
+    encoded = (line.rpartition("\t")[::2] for line in listing.split("\n") if line)
+    texts = {path: base64.b64decode(content).decode(errors="replace") for path, content in encoded}
+    return {path: _BINARY if "\0" in text else text for path, text in texts.items()}
 
 
 def _read(output: Mapping[str, str]) -> tuple[list[_Entry], dict[str, str]]:
     """Return the listed files and the texts, without those of the kit."""
     entries = [_Entry(*line.split("\t")) for line in output["own"].split("\n") if line]
-    encoded = (line.rpartition("\t")[::2] for line in output["texts"].split("\n") if line)
-    texts = {path: base64.b64decode(content).decode(errors="replace") for path, content in encoded}
-    texts = {path: _BINARY if "\0" in text else text for path, text in texts.items()}
+    texts = _decoded(output["texts"])
     of_the_kit = {path for path, text in texts.items() if _OF_THE_KIT.search(text[:200]) and text.startswith("#!")}
     of_the_kit |= {path for path in (*texts, *(one.path for one in entries)) if _OF_THE_KIT.search(path)}
     entries = [one for one in entries if one.path not in of_the_kit]

@@ -3,6 +3,7 @@ export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bi
 exec 2>/dev/null
 section() { printf '\036%s\n' "$1"; }
 tab=$(printf '\t')
+encoded() { while IFS= read -r file; do printf '%s' "$file$tab"; head -c 65536 "$file" | base64 -w0; echo; done; }
 format='%p\t%Y\t%s\t%U:%u:%G:%g:%m\t%y\n'
 
 own=$({
@@ -29,7 +30,12 @@ section texts
   ls -d /etc/sysctl.conf /etc/sysctl.d/*.conf /usr/lib/sysctl.d/*.conf /etc/ssh/sshd_config /etc/ssh/sshd_config.d/*.conf \
     /etc/security/limits.conf /etc/security/limits.d/*.conf /etc/systemd/*.conf /usr/lib/systemd/*.conf.d/*.conf \
     /etc/environment /etc/crontab
-} | sort -u | while IFS= read -r file; do printf '%s' "$file$tab"; head -c 65536 "$file" | base64 -w0; echo; done
+} | sort -u | encoded
+
+# Outside of /etc, most such files are a program's data.
+section "more texts"
+printf '%s\n' "$own" | awk -F '\t' '
+  $2 == "f" && $3 <= 65536 && $1 ~ /^\/(opt|srv|usr\/local)\/(.*\/)?(etc\/|conf|settings).*\.(json|ya?ml|toml|ini|cfg)$/ { print $1 }' | encoded
 
 section kernel
 cat /etc/sysctl.conf /etc/sysctl.d/*.conf | sed -nE 's/^\s*-?([a-z][A-Za-z0-9_./-]+)\s*=.*/\1/p' | tr / . | sort -u |

@@ -1,4 +1,4 @@
-"""The settings in a team's files, and whether each is in effect. Their values are never recorded."""
+"""The settings in a team's files, and whether each is in effect."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from nomad_testkit.baseline.wording import safe_key
 
+SETTINGS = "settings"
 IN_EFFECT = "in effect"
 _ASSIGNMENT = r"(?:export +|-)?([A-Za-z][\w./-]*) *= *([^=].*)"
 
@@ -22,13 +23,14 @@ class _Family(NamedTuple):
     """Its group is the family's name."""
     line: str = _ASSIGNMENT
     first_wins: bool = False
+    shows_defaults: bool = False
 
 
 _FAMILIES = (
     _Family(r"/(?:etc|usr/lib)/(sysctl)(?:\.conf|\.d/[^/]+\.conf)"),
-    _Family(r"/(?:etc|usr/lib)/systemd/(\w+)\.conf(?:\.d/[^/]+\.conf)?"),
+    _Family(r"/(?:etc|usr/lib)/systemd/(\w+)\.conf(?:\.d/[^/]+\.conf)?", shows_defaults=True),
     _Family(r"/etc/security/(limits)(?:\.conf|\.d/[^/]+\.conf)", r"(\S+ \S+ \w+) (\S+)"),
-    _Family(r"/etc/ssh/(sshd)_config(?:\.d/[^/]+\.conf)?", r"(\w+)[ =]+(.*)", first_wins=True),
+    _Family(r"/etc/ssh/(sshd)_config(?:\.d/[^/]+\.conf)?", r"(\w+)[ =]+(.*)", first_wins=True, shows_defaults=True),
 )
 _LISTS = ("AcceptEnv", "AllowGroups", "AllowUsers", "HostKey", "Port", "DNS", "Domains", "NTP", "DefaultEnvironment")
 """Settings to which each assignment adds."""
@@ -64,6 +66,20 @@ def merged_settings(texts: Mapping[str, str], kernel: Mapping[str, str]) -> dict
     return found
 
 
+def merged_values(texts: Mapping[str, str]) -> Iterator[tuple[str, str, bool]]:
+    """Yield the key and the winning value of each of `merged_settings`, and whether that is known to be the default."""
+    for family in _FAMILIES:
+        mains = {found[1]: path for path in texts if ".d/" not in path and (found := re.fullmatch(family.paths, path))}
+        for (program, name), values in _assignments(family, texts).items():
+            if not any(path.startswith("/etc/") for path, _ in values):
+                continue
+            winner, value = values[-1]
+            # The main files of systemd and sshd show their defaults in comments; those of the others show examples.
+            comments = texts.get(mains.get(program, ""), "").splitlines() if family.shows_defaults else []
+            is_shown = len(values) == 1 and any(f"#{name}{sign}{value}" in comments for sign in "= ")
+            yield f"{safe_key(name)} of {program}", value, is_shown and ".d/" in winner
+
+
 def _is_same(one: str, other: str) -> bool:
     return set(re.findall(r"\w+", one)) == set(re.findall(r"\w+", other))
 
@@ -95,8 +111,12 @@ def setting_names(text: str) -> set[str]:
         names = set(_keys(json.loads(text)))
     except (ValueError, RecursionError):
         names = {match[1] for line in lines_of(text) if (match := re.fullmatch(_ASSIGNMENT, line))}
-    # A secret may stand in the place of a name.
-    return {name for name in names if re.fullmatch(r"([A-Za-z]{1,24}\d{0,2}([._-]+|$))+", name)}
+    return set(filter(is_name, names))
+
+
+def is_name(text: str) -> bool:
+    """Return whether a text consists of words: a secret may stand in the place of a name."""
+    return bool(re.fullmatch(r"([A-Za-z]{1,24}\d{0,2}([._-]+|$))+", text))
 
 
 def _keys(value: object, above: str = "") -> Iterator[str]:
