@@ -131,8 +131,7 @@ def _of_section(name: str, section: str, old: Group, new: Group, is_resized: boo
         return
     found = list(_by_kind(name, section, old, new, is_resized))
     if kind_of(section) == CONFIG and (found or old.written.get(section) != new.written.get(section)):
-        settings = AgentSettings(section, old, new)
-        found = [*settings.judged(found), *settings.lost_secrets(name)]
+        found = AgentSettings(section, old, new).judged(name, found)
     yield from found
 
 

@@ -77,11 +77,11 @@ def test_what_a_client_loses_is_named() -> None:
     assert "a-planted-password" not in str(records[0].describe())
     lost = "\n".join(map(str, compare(*records).losses))
     for expected in (
-        "node: node_class was web, is empty",
-        "node: meta.db is gone",
-        "metrics nomad: nomad.client.allocs.memory",
-        "limits nomad: limit of open files was",
-        "errors sweep.service: a failure is new",
+        "node_class is no longer set (was web)",
+        "meta.db is no longer set",
+        "publish_allocation_metrics is no longer set",
+        "LimitNOFILE of Nomad's unit",
+        "sweep.service now fails",
         "loading skipped",
     ):
         assert expected in lost

@@ -21,10 +21,11 @@ _OF_BOTH = (
 )
 _REPORTED_AS = {
     "nomad": (
-        (r"^(client|server)$", r"\1.enabled"),
+        (r"^(client|server|eventlog)$", r"\1.enabled"),
         (r"^(retry_\w+)", r"server.server_join.\1"),
         (r"^join$", "server.server_join.start_join"),
         (r"^encrypt$", "server.encrypt"),
+        (r"^consul[._]ssl$", "consul.enable_ssl"),
         (r"^servers$", "client.servers"),
         (r"^(client\.(cpu|memory))_total", r"\1"),
         (r"^client\.drain_on_shutdown", "client.drain"),
@@ -35,8 +36,13 @@ _REPORTED_AS = {
     ),
     "consul": (
         (r"^(limits|performance)\.", ""),
+        (r"^http_config\.allow", "allow"),
+        (r"^(check|service)\.", r"\1s."),
+        (r"^verify_incoming_(https|rpc)$", r"tls.\1.verify_incoming"),
+        (r"\.tls_cipher_suites$", ".cipher_suites"),
+        (r"^acl_replication_token$", "acl.tokens.replication"),
         (r"^(dns|http)_config\.", r"\1."),
-        (r"^ports\.(\w+)", r"\1_port"),
+        (r"^ports\.(\w+?)(_port)?$", r"\1_port"),
         (r"^addresses\.(\w+)", r"\1_addrs"),
         (r"^tls\.defaults\.|^(?=verify_|(ca|cert|key)_(file|path))", "tls.internal_rpc."),
         (r"^server$", "server_mode"),

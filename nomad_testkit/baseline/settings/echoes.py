@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import FINDINGS, HOST, LIMITS, kind_of
+from nomad_testkit.baseline.views.settings import SETTINGS
 
 _LIMITS = {
     "LimitNOFILE": "limit of open files",
@@ -52,6 +53,7 @@ _ECHOES = (
     (r"config nomad: Telemetry\.PublishNodeMetrics", r"metrics nomad: .*\.client\.(?!allocs\.).*"),
     (r"config (\w+): Telemetry\.(?:DisableHostname|UseNodeName|MetricsPrefix)", r"metrics {}: .*"),
     (r"unit nomad: Environment=(\w+)", r"task \w+: variable {}"),
+    (r"settings: (\w+) of /.*", r"task \w+: variable {}"),
     (r"settings: (\S+) of sysctl", r"host: sysctl {}"),
     *((rf"unit (\S+): {directive}", f"limits {{}}: {fact}") for directive, fact in _LIMITS.items()),
     *((f"unit nomad: {directive}", f"task (raw_)?exec: {fact}") for directive, fact in _LIMITS.items()),
@@ -98,4 +100,6 @@ def _echoes_of(cause: Difference) -> str:
 
 
 def _subject(one: Difference) -> str:
+    if one.section == SETTINGS and one.key.startswith("/"):  # the losses of a file share a key
+        return f"{SETTINGS}: {one.old} of {one.key}"
     return f"{one.section}: {one.key}"

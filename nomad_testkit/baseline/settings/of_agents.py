@@ -36,16 +36,24 @@ class AgentSettings:
         self._names = self._old_names | self._new_names
         self._lost_names = [name for name, was in self._had.items() if was and not self._has.get(name)]
 
-    def judged(self, changes: Sequence[Difference]) -> list[Difference]:
+    def judged(self, group: str, changes: Sequence[Difference]) -> list[Difference]:
         """Return one difference for each edit. So far, a change is a loss if it has less than before."""
+        changes = [*changes, *self._switched_by_default(group)]
         found = [self._judged(one) for one in changes if not is_equal(one.old, one.new)]
         kept: list[Difference] = []
         for one in sorted(found, key=lambda one: (not one.is_loss, one.key not in self._names)):
             if not any(self._follows(one, cause) for cause in kept):
                 kept.append(one)
-        return kept
+        return [*kept, *self._lost_secrets(group)]
 
-    def lost_secrets(self, group: str) -> Iterator[Difference]:
+    def _switched_by_default(self, group: str) -> Iterator[Difference]:
+        """Yield the switches that were off, and that Nomad now reports as null although they are on."""
+        for key in sorted(self._old_names):
+            was_off = self._before.get(key) in (False, "false")
+            if was_off and self._now and self._now.get(key) is None and is_default(self._agent, key, True):
+                yield Difference(group, self._section, key, False, None, is_loss=True)
+
+    def _lost_secrets(self, group: str) -> Iterator[Difference]:
         """Judge by their text the secrets of which the agent reports nothing. None has a default."""
         if not (self._knows_files and self._now):
             return
@@ -74,6 +82,9 @@ class AgentSettings:
         return replace(one, is_loss=fate is not None, sentence=sentence(title, old, new, fate))
 
     def _is_harmless(self, one: Difference) -> bool:
+        role = one.key.partition(".")[0]
+        if role in ("Client", "Server") and self._before.get(f"{role}.Enabled") is False:
+            return True
         if one.key not in self._new_names and is_default(self._agent, one.key, one.old) and not is_set(one.new):
             return True
         if self._is_upgraded and self._now and _is_retired(one.key, self._now):
@@ -91,8 +102,7 @@ class AgentSettings:
         was_set = bool(self._had.get(self._old_names.get(one.key, "")))
         text = self._has.get(self._new_names.get(one.key, ""))
         is_unset = bool(self._has) and text is None
-        # Nomad reports a switch that is not set as null, and most are then off.
-        if was_set and is_unset and (is_set(one.old) or is_set(one.new)):
+        if was_set and is_unset:
             return Fate.UNSET
         if was_set and text == "":
             return Fate.EMPTY

@@ -58,7 +58,8 @@ def outcome(old: Record, new: Record) -> str:
         ("config consul", "HTTPMaxConnsPerClient", 5000, -1, LISTED),
         ("config nomad", "Client.TemplateConfig.MaxStale", 900, 10, LISTED),
         ("config nomad", "Client.MaxDynamicPort", 64000, 30000, LISTED),
-        ("config nomad", "Client.GCDiskUsageThreshold", 90.0, 10.0, LOSS),
+        ("config nomad", "Client.GCDiskUsageThreshold", 90.0, 10.0, LISTED),
+        ("config nomad", "Client.GCDiskUsageThreshold", 70.0, 80.0, LOSS),
         ("limits nomad", "limit of open files", 8192, 256, LOSS),
         ("limits nomad", "limit of open files", f"20000{INHERITED}", 1024, LOSS),
         ("limits nomad", "limit of tasks", f"90000{INHERITED}", f"9000{INHERITED}", SAME),
@@ -138,7 +139,7 @@ def test_a_renamed_group_is_compared_and_a_missing_one_is_lost() -> None:
     assert outcome(old, record({"node": {"node_class": "web"}}, group="workers")) == SAME
     assert outcome(old, record({"node": {"node_class": ""}}, group="workers")) == LOSS
     assert lines(compare(old, record({}, group="servers", roles=("nomad_servers",))).losses) == [
-        "on clients, hosts: the group is gone"
+        "the group clients no longer exists"
     ]
 
 
@@ -150,13 +151,13 @@ def test_servers_that_begin_to_run_jobs_are_a_loss() -> None:
 def test_a_task_that_does_not_start_is_one_loss() -> None:
     old = record({"task exec": {"OOM score": 0, "file /bin": True, "it starts": True}})
     found = compare(old, record({"task exec": {"it starts": False}}))
-    assert lines(found.differences) == ["on clients, task exec: it starts was true, is false"]
+    assert lines(found.differences) == ["exec tasks no longer start on clients"]
 
 
 def test_what_can_no_longer_be_observed_is_a_loss() -> None:
     seen, unseen = record({"ports": {"tcp 22": [ANYWHERE]}}), record({}, ports="needs `ss` on the host")
     found = compare(seen, unseen)
-    assert lines(found.losses) == ["on clients, observation: ports is gone: needs `ss` on the host"]
+    assert lines(found.losses) == ["ports can no longer be observed on clients: needs `ss` on the host"]
     assert found.not_compared == ["ports on clients: needs `ss` on the host"]
     assert [Acceptance(baseline=one).covers(found.losses[0]) for one in (seen, unseen)] == [False, True]
     at_times = record({"ports": {"tcp 22": AT_TIMES}})
@@ -175,7 +176,7 @@ def test_the_error_has_each_loss_as_a_line_and_a_cause() -> None:
         require_no_loss(compare(old, record({"node": {"node_class": ""}})).losses, "the baseline")
     assert str(caught.value).splitlines()[:2] == [
         "lost since the baseline: on clients, metrics nomad: 4 are gone, such as a, b, c (and 1 more)",
-        "- on clients, node: node_class was web, is empty",
+        "- the node's node_class changed from web to empty on clients",
     ]
     assert ("loss", "node: node_class") in [cause.key for cause in caught.value.causes]
 

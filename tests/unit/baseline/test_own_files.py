@@ -17,6 +17,9 @@ from nomad_testkit.scenarios.timers import how_it_ended
 
 TOOL, SCRIPT = "/usr/local/bin/tool", "#!/bin/sh\necho a\necho b\n"
 SYSCTL, UNIT, DOCKER = "/etc/sysctl.d/90-a.conf", "/etc/systemd/system/a.service", "/etc/docker/daemon.json"
+ENV, YAML, INI, ROTATE = "/etc/default/nomad", "/etc/a/a.yml", "/etc/a.ini", "/etc/logrotate.d/a"
+LOGS = "/var/log/a {\n daily\n copytruncate\n postrotate\n  pkill a\n endscript\n}"
+JOURNAL, DROP_IN = {"/etc/systemd/journald.conf": "#Storage=auto"}, "/etc/systemd/journald.conf.d/a.conf"
 
 
 def host(files: Any, packaged: str = "", kernel: str = "") -> Record:
@@ -45,14 +48,33 @@ def host(files: Any, packaged: str = "", kernel: str = "") -> Record:
         ({TOOL: SCRIPT}, host({TOOL: "#!/bin/bash\ntrue"}), ""),
         ({f"{TOOL}-1.2": "a"}, host({f"{TOOL}-1.3": "b"}), ""),
         ({TOOL: SCRIPT}, host({"/usr/local/sbin/tool": "other", TOOL: SCRIPT}), f"it overrides {TOOL}"),
-        ({TOOL: SCRIPT}, host({TOOL: (SCRIPT, 777)}), "is writable by anyone"),
-        ({SYSCTL: "vm.a = 1"}, host({}), "vm.a of sysctl is gone"),
+        ({TOOL: SCRIPT}, host({TOOL: (SCRIPT, 777)}), "is now world-writable (0755 -> 0777)"),
+        ({SYSCTL: "vm.a = 1"}, host({}), "sysctl vm.a is no longer set (was 1)"),
         ({SYSCTL: "vm.a = 1"}, host({"/etc/sysctl.d/b.conf": "vm/a=2"}), ""),
         ({SYSCTL: "vm.a = 1"}, host({SYSCTL: "vm.a = 1", "/etc/sysctl.d/99.conf": "vm.a=2"}), "by /etc/sysctl.d/99"),
         ({SYSCTL: "vm.a = 1"}, host({SYSCTL: "vm.a = 1"}, kernel="vm.a=2"), "overridden at run time"),
-        ({DOCKER: '{"a": 1, "b": {"c": 2}}'}, host({DOCKER: '{"a": 2}'}), f"b.c of {DOCKER} is gone"),
+        ({DOCKER: '{"a": 1, "b": {"c": 2}}'}, host({DOCKER: '{"a": 2}'}), f"b.c in {DOCKER} is no longer set"),
         ({"/etc/cron.d/a": "@daily root a"}, host({}), "/etc/cron.d/a is gone"),
         ({"/etc/cron.d/a": "@daily root a"}, host({"/etc/cron.d/b": "@daily root a\n@daily root b"}), ""),
+        ({ENV: "A=b"}, host({ENV: 'A=""'}), f"A in {ENV} is now empty"),
+        ({ENV: "A=b"}, host({ENV: "A=null"}), "is now empty"),
+        ({ENV: "A=b"}, host({ENV: "export A=c # why"}), ""),
+        ({ENV: "A=b"}, host({UNIT: "[Service]\nEnvironment=A=b"}), ""),
+        ({ENV: "A=b"}, host({INI: "A=b"}), ""),
+        ({INI: 'a=""\nb=1'}, host({INI: "b=1"}), ""),
+        ({INI: "[a]\nx=1\n[b]\nx=1\ny=1"}, host({INI: "[a]\nx=1\n[b]\ny=1"}), "one of the file's blocks"),
+        ({INI: "[a]\nx=1\n[b]\nx=1"}, host({INI: "[a]\nx=1\n[c]\nx=1"}), ""),
+        ({DOCKER: '{"a": [{"b": 1}]}'}, host({DOCKER: '{"a": []}'}), "is now empty"),
+        ({YAML: "a: {b: 1, c: 2}"}, host({YAML: "a:\n  b: 1"}), "a.c in"),
+        ({YAML: "sinks: {a: {type: s3}}"}, host({YAML: "sinks: {b: {type: s3}}"}), ""),
+        ({YAML: "a: &a {b: *a}"}, host({YAML: "{{"}), ""),
+        ({ROTATE: LOGS}, host({ROTATE: LOGS.replace("copytruncate", "")}), "copytruncate in"),
+        ({ROTATE: LOGS}, host({ROTATE: LOGS.replace("daily", "weekly").replace("pkill", "kill")}), ""),
+        ({ROTATE: LOGS}, host({ROTATE: (LOGS, 664)}), "group-writable (0644 -> 0664), so logrotate ignores it"),
+        ({SYSCTL: "vm.swappiness = 60"}, host({}), ""),
+        ({SYSCTL: "vm.swappiness = 1"}, host({SYSCTL: "vm.swappiness = 60"}), "back at its default: 1 -> 60"),
+        ({**JOURNAL, DROP_IN: "Storage=auto"}, host(JOURNAL), ""),
+        ({**JOURNAL, DROP_IN: "Storage=persistent"}, host(JOURNAL), "Storage of journald"),
         ({"/usr/local/sbin/lsmod": "#!/bin/sh\n# Of the embedded EC2"}, host({}), ""),
     ],
 )
@@ -63,6 +85,8 @@ def test_files(old: Any, new: Record, lost: str) -> None:
 
 def test_no_value_is_recorded() -> None:
     files = {"/etc/a.env": "DB=swordfish\nc3dvcmRmaXNo1x9Kq7w==", TOOL: "#!/bin/sh\nlogin swordfish"}
+    files |= {"/etc/a/phrase": "swordfish is\nit", "/etc/a.conf": "swordfish", YAML: "a: swordfish"}
+    files |= {UNIT: "[Service]\nEnvironment=DB=swordfish", "/etc/b.conf": "user a\nlogin swordfish"}
     assert not re.search("swordfish|c3dv", json.dumps(host(files).describe()))
 
 
