@@ -80,7 +80,7 @@ def test_what_a_client_loses_is_named() -> None:
         "node_class is no longer set (was web)",
         "meta.db is no longer set",
         "publish_allocation_metrics is no longer set",
-        "LimitNOFILE of Nomad's unit",
+        "2048",
         "sweep.service now fails",
         "loading skipped",
     ):

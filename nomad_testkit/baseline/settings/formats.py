@@ -75,4 +75,4 @@ def _of_lines(path: str, text: str) -> Iterator[Setting]:
             if "logrotate" in path and found[1] in _FREQUENCIES:
                 yield Setting("frequency", found[2] or found[1], block)
             else:
-                yield Setting(found[1], found[2] or "on", block)
+                yield Setting(found[1], found[2] or "set", block)

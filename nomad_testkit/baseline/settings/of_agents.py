@@ -41,10 +41,14 @@ class AgentSettings:
         changes = [*changes, *self._switched_by_default(group)]
         found = [self._judged(one) for one in changes if not is_equal(one.old, one.new)]
         kept: list[Difference] = []
-        for one in sorted(found, key=lambda one: (not one.is_loss, one.key not in self._names)):
+        for one in sorted(found, key=self._rank):
             if not any(self._follows(one, cause) for cause in kept):
                 kept.append(one)
         return [*kept, *self._lost_secrets(group)]
+
+    def _rank(self, one: Difference) -> tuple[bool, ...]:
+        """Put first what best stands for an edit; a block's name only repeats its label."""
+        return not one.is_loss, one.key not in self._names, one.key.endswith(".Name")
 
     def _switched_by_default(self, group: str) -> Iterator[Difference]:
         """Yield the switches that were off, and that Nomad now reports as null although they are on."""
