@@ -51,7 +51,7 @@ class Difference:
     parts: Sequence[str] = field(default=(), compare=False)
     """Of a file in an AMI: its changed attributes, and its lines after ``-`` or ``+``."""
     package: str = field(default="", compare=False)
-    """Of such a file: the package with which it has come or gone."""
+    """The package, or the upgraded agent, with which it has come or gone."""
 
     @property
     def places(self) -> Sequence[str]:

@@ -60,6 +60,7 @@ _SUBJECTS = {
     r"resource (.+): the resource": "{0}",
     r"resource (.+): (?:a part of )?(.+)": "{0}: {1}",
     r"services: (.+)": "the service {0}",
+    r"unit (.+): (.+)": "the {1} of {0}",
     r"outputs: (.+)": "the output {0}",
     r"interface of the root module: (.+)": "{0}",
     r"interface of (.+): the module": "{0}",

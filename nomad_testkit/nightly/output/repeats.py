@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.edits import Edit, values_in
-from nomad_testkit.baseline.record import CONFIG, LIMITS, METRICS, NODE, UNITS, WARNINGS
+from nomad_testkit.baseline.record import LIMITS, METRICS, NODE, UNIT, UNITS, WARNINGS
 from nomad_testkit.baseline.sentences import attributes_of, edits_in_file, edits_of, values_of, with_edits
 from nomad_testkit.baseline.views.resources import type_of
 from nomad_testkit.nightly.output.origins import Origin, origin_of
@@ -64,11 +64,11 @@ def _is_part_of(one: Difference, things: set[str]) -> bool:
         return is_agent or (comes_or_goes and not things.isdisjoint([one.key, posixpath.basename(one.key)]))
     if origin not in (Origin.UNIT, Origin.EFFECT):
         return False
-    if kind in (CONFIG, METRICS, WARNINGS) and whose in things:
+    if kind in (METRICS, WARNINGS) and whose in things:
         return True
     if kind == NODE:
         return any(one.key.startswith((f"attr.{agent}.", "attr.plugins.")) for agent in things.intersection(_AGENTS))
-    if kind == LIMITS and f"{whose}.service" in things:
+    if kind in (LIMITS, UNIT) and f"{whose}.service" in things:
         return True
     return not things.isdisjoint(_units_and_paths(f"{whose} {one.key}"))
 
