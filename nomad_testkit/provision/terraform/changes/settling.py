@@ -166,7 +166,9 @@ def _assign_roles(
     """Wait for the user data of the new hosts, and give the cluster the roles, sizes and outputs that it has now."""
     present = {group.name for group in groups}
     expected = _sizes_of(cluster, present)
-    probe = RoleDiscovery(cluster.hosts, expected, _roles_of(cluster, present), divisible, deadline)
+    probe = RoleDiscovery(
+        cluster.hosts, expected, _roles_of(cluster, present), divisible, deadline, expects_nomad=cluster.has("nomad")
+    )
     layout = wait_until("the agents of the new hosts", probe, deadline=deadline, interval=INTERVAL)
 
     moved = [Group(name, instance_ids=(instance_id,)) for instance_id, name in layout.moved.items()]

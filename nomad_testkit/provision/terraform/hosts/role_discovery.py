@@ -2,6 +2,7 @@
 
 A host without an agent may be a bastion, or a client that is broken. It counts as a client unless nothing suggests
 that: not its group's name, not its user data, not its units, and not the other hosts of its group.
+In a cluster of Consul alone, names such as ``servers`` and ``clients`` stand for Consul's.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from functools import partial
+from pathlib import Path
 
 from nomad_testkit.agents.api_protection import configured_roles
 from nomad_testkit.agents.configuration import read_files
@@ -21,8 +23,10 @@ from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.errors import BrokenError, Cause, HostError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.files.scripts import script, with_variables
+from nomad_testkit.hcl.syntax import read_text
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Waiting
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.hosts.adoption import adopt
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.provision.terraform.state import Applied
@@ -52,6 +56,8 @@ class Seen:
     roles: frozenset[str] = frozenset()
     sign: str = ""
     """Why it seems to be meant for Nomad."""
+    has_nomad: bool = False
+    """Whether Nomad is installed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,14 +80,23 @@ class RoleDiscovery:
     """A probe that looks at hosts until the roles of all are known.
 
     `hints` are the roles that the outputs suggest. Only the groups in `divisible` may have hosts of several roles.
+    Unless it `expects_nomad`, hosts without any trace of Nomad are a cluster of Consul alone.
     """
 
     def __init__(
-        self, hosts: Sequence[Host], sizes: Mapping[str, int], hints: Roles, divisible: Collection[str], end: Deadline
+        self,
+        hosts: Sequence[Host],
+        sizes: Mapping[str, int],
+        hints: Roles,
+        divisible: Collection[str],
+        end: Deadline,
+        *,
+        expects_nomad: bool = True,
     ) -> None:
         self._hosts, self._sizes, self._hints, self._divisible = hosts, sizes, hints, divisible
         self._impatience = end.child(min(USER_DATA_SECONDS, end.remaining() / 2))
         self._end = end
+        self._expects_nomad = expects_nomad
         self._late: Deadline | None = None
         self._seen: dict[str, Seen] = {}
         self._again: Sequence[Host] = hosts
@@ -96,7 +111,8 @@ class RoleDiscovery:
         if self._again:
             whys = {host: getattr(answers.get(host.instance_id), "seen", "it does not answer") for host in self._again}
             return Pending("; ".join(f"{host}: {why}" for host, why in whys.items()))
-        lacking = lacking_agents(self._seen, self._hints, self._divisible)
+        consul_alone = not self._expects_nomad and _is_consul_alone(self._seen.values())
+        lacking = lacking_agents(self._seen, self._hints, self._divisible, consul_alone=consul_alone)
         self._again = [host for host in self._hosts if host.instance_id in lacking]
         if self._again:  # a timer or a reboot may still start it
             groups = ",".join(dict.fromkeys(host.instance.group for host in self._again))
@@ -105,7 +121,7 @@ class RoleDiscovery:
             causes = tuple(Cause(AGENT_MISSING, host.instance.group, host.instance_id, remedy) for host in self._again)
             self._late = self._late or self._end.child(LATE_SECONDS)
             return (Broken if self._late.passed else Pending)(f"{said}; {remedy}", causes)
-        return layout(self._seen, self._sizes, self._hints, self._divisible)
+        return layout(self._seen, self._sizes, self._hints, self._divisible, consul_alone=consul_alone)
 
     @pending_on(HostError)
     def _look(self, host: Host) -> Seen | Pending | Broken:
@@ -136,10 +152,24 @@ def _seen(host: Host, sign: str) -> Seen:
         roles |= {role for role, has in (("nomad_servers", nomad.server), ("nomad_clients", nomad.client)) if has}
     if "nomad" in installed and installed["nomad"].enabled:
         sign = "its unit is enabled"
-    return Seen(host.instance.group, frozenset(agent.name for agent in agents), frozenset(roles), sign)
+    names = frozenset(agent.name for agent in agents)
+    return Seen(host.instance.group, names, frozenset(roles), sign, has_nomad="nomad" in installed)
 
 
-def lacking_agents(seen: Mapping[str, Seen], hints: Roles, divisible: Collection[str]) -> dict[str, str]:
+def _is_consul_alone(hosts: Collection[Seen]) -> bool:
+    has_server = any("consul_servers" in host.roles for host in hosts)
+    return has_server and not any(host.has_nomad or host.sign for host in hosts)
+
+
+def mentions_nomad(folder: Path) -> bool:
+    """Return whether a configuration or one of its local modules has the word anywhere."""
+    files = (file for module in Module.read(folder).walk() for file in source_files(module.folder))
+    return any("nomad" in read_text(file).lower() for file in files)
+
+
+def lacking_agents(
+    seen: Mapping[str, Seen], hints: Roles, divisible: Collection[str], *, consul_alone: bool = False
+) -> dict[str, str]:
     """Say, by instance id, which hosts lack an agent that they should run."""
     with_nomad = {host.group for host in seen.values() if _nomad_roles(host)}
     with_agents = {host.group for host in seen.values() if host.agents}
@@ -157,15 +187,22 @@ def lacking_agents(seen: Mapping[str, Seen], hints: Roles, divisible: Collection
             host.sign: bool(host.sign) and not (is_consul_server and has_servers),
             f"its group is named {host.group}": not is_consul_server and _is_named_for_nomad(host.group),
         }
-        if reason := next((reason for reason, holds in reasons.items() if holds), ""):
+        reason = next((reason for reason, holds in reasons.items() if holds), "")
+        is_member = bool(reason) or host.group in (*with_agents, *hints.consul_servers) or "consul" in host.group
+        if reason and not consul_alone:
             lacking[instance_id] = f"runs no Nomad server or client, although {reason}"
-        elif not host.agents and (host.group in (*with_agents, *hints.consul_servers) or "consul" in host.group):
+        elif is_member and not host.agents:
             lacking[instance_id] = "runs no Consul agent"
     return lacking
 
 
 def layout(
-    seen: Mapping[str, Seen], sizes: Mapping[str, int], hints: Roles, divisible: Collection[str]
+    seen: Mapping[str, Seen],
+    sizes: Mapping[str, int],
+    hints: Roles,
+    divisible: Collection[str],
+    *,
+    consul_alone: bool = False,
 ) -> Ok[Layout] | Broken:
     """Give each group the roles of its hosts; Broken if there is no server."""
     kinds: dict[str, set[frozenset[str]]] = {group: set() for group in sizes}
@@ -181,7 +218,8 @@ def layout(
         for role in host.roles:
             roles[role][moved.get(instance_id, host.group)] = None
     for group in (group for group, found in kinds.items() if not found):  # it may get hosts later
-        if group in hints.nomad_clients or ("server" not in group and _is_named_for_nomad(group)):
+        is_for_clients = group in hints.nomad_clients or ("server" not in group and _is_named_for_nomad(group))
+        if is_for_clients and not consul_alone:
             roles["nomad_clients"][group] = None
     with_agents = {host.group for host in seen.values() if host.agents}
     others = tuple(group for group, found in kinds.items() if found and group not in with_agents)
@@ -236,7 +274,10 @@ def await_roles(applied: Applied, readiness: Waiting, context: Context) -> tuple
     readiness.assign(Roles(), applied.others)
     try:
         hosts = readiness.await_hosts(applied.hosts)
-        probe = RoleDiscovery(hosts, applied.hosts, applied.hints, applied.divisible, readiness.deadline)
+        expects_nomad = mentions_nomad(applied.example.folder)
+        probe = RoleDiscovery(
+            hosts, applied.hosts, applied.hints, applied.divisible, readiness.deadline, expects_nomad=expects_nomad
+        )
         layout = readiness.phase(ROLES_FOUND, probe)
     except (BrokenError, WaitTimeout) as error:
         if groups := _groups_to_leave_out(error.causes, applied.hosts):

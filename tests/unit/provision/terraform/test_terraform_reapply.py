@@ -171,7 +171,7 @@ def deployed(lab: Lab, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     monkeypatch.setattr(Host, "api", silent)
     monkeypatch.setattr(Host, "nomad", property(silent))
     monkeypatch.setattr(settling, "INTERVAL", 0.0)
-    monkeypatch.setattr(settling, "RoleDiscovery", lambda hosts, sizes, hints, *_: lambda: Ok(Layout(hints)))
+    monkeypatch.setattr(settling, "RoleDiscovery", lambda hosts, sizes, hints, *_, **__: lambda: Ok(Layout(hints)))
     monkeypatch.setattr(next_apply, "require_healthy", lambda cluster, within: None)
     monkeypatch.setattr(settling, "diagnosis", lambda cluster: "")
     yield Deployed(lab, tmp_path, monkeypatch)

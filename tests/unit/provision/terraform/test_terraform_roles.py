@@ -22,6 +22,7 @@ from nomad_testkit.provision.terraform.hosts.role_discovery import (
     is_bastion,
     lacking_agents,
     layout,
+    mentions_nomad,
 )
 from nomad_testkit.provision.terraform.state import Resource, State
 from nomad_testkit.wait import Broken, Deadline, Ok
@@ -150,6 +151,32 @@ def test_a_deployment_without_servers_is_broken(hosts, said):
 def test_consul_servers_whose_nomad_never_starts_are_no_cluster_of_consul_alone():
     assert list(found(host("node", CONSUL, sign="its user data starts it"))) == ["i-0"]
     assert found(host("node", CONSUL)) == Ok(Layout(Roles(("node",))))
+
+
+@pytest.mark.parametrize(
+    ("module", "client", "failure"),
+    [
+        ("", host("clients", agents=["consul"]), ""),
+        ("", None, ""),
+        ("", host("clients"), "runs no Consul agent"),
+        ("", host("clients", agents=["consul"], sign="its user data starts it"), "runs no Nomad"),
+        ("", Seen("clients", frozenset({"consul"}), has_nomad=True), "runs no Nomad"),
+        ('variable "nomad_version" {}', host("clients", agents=["consul"]), "runs no Nomad"),
+    ],
+)
+def test_servers_and_clients_are_consuls_without_any_trace_of_nomad(module, client, failure, tmp_path, monkeypatch):
+    root = write(tmp_path / "root", main='module "hosts" { source = "./hosts" }')
+    write(root / "hosts", main=module)
+    monkeypatch.setattr(RoleDiscovery, "_look", lambda _, one: one.seen)
+    seen = filter(None, [host("servers", CONSUL), client])
+    hosts = [Mock(instance_id=one.group, instance=Mock(group=one.group), seen=one) for one in seen]
+    sizes, hints = {"servers": 1, "clients": len(hosts) - 1}, Roles(("servers",), ("servers",), ("clients",))
+    answer = RoleDiscovery(hosts, sizes, hints, (), Deadline.after(0), expects_nomad=mentions_nomad(root))()
+    if failure:
+        assert isinstance(answer, Broken)
+        assert failure in answer.reason
+    else:
+        assert answer == Ok(Layout(Roles(("servers",))))
 
 
 def test_overrides_reach_neither_the_users_module_nor_a_block_that_stands_for_the_callers(tmp_path):
