@@ -83,6 +83,11 @@ class AgentSettings:
         new = self._value(one.key, one.new, self._has.get(self._new_names.get(one.key, "")))
         if self._had.get(self._names.get(one.key, "")) == new:  # the same text has another effect
             old, new = self._value(one.key, one.old, None), self._value(one.key, one.new, None)
+        if fate is None and self._is_upgraded and one.key not in self._names:
+            if None in (one.old, one.new):
+                one = replace(one, package=self._agent)
+            elif self._knows_files:
+                title = f"the default of {title}"
         return replace(one, is_loss=fate is not None, sentence=sentence(title, old, new, fate))
 
     def _is_harmless(self, one: Difference) -> bool:
@@ -137,6 +142,8 @@ class AgentSettings:
         """Prefer the team's notation."""
         if isinstance(text, str) and text[:1].isdigit() and not isinstance(reported, list):
             return text
+        if key == "ConsulRaftElectionTimeout":  # it stands for raft_multiplier, which multiplies one second
+            return str(reported).removesuffix("s")
         if isinstance(reported, bool) or not isinstance(reported, int | float):
             return reported
         number = with_unit(self._section, key, reported).removesuffix(".0")

@@ -57,7 +57,11 @@ KEY = agent('encrypt = "swordfish"', {"EncryptKey": HIDDEN}, name="consul")
         (kill("10m"), kill("1m"), "max_kill_timeout 10m -> 1m"),
         (kill("10m"), kill("600s"), ""),
         (kill("30s"), agent("", {KILL: "30s"}), ""),
-        (agent("", {"UI.Enabled": True}), agent("", {"UI.Enabled": False, "Version": "9"}), "ui.enabled true -> false"),
+        (
+            agent("", {"UI.Enabled": True}),
+            agent("", {"UI.Enabled": False, "Version": "9"}),
+            "the default of ui.enabled true -> false",
+        ),
         (WEB, agent("", {CLASS: ""}, node={"node_class": ""}), "!node_class is no longer set (was web)"),
         (WEB, agent("", {CLASS: "db"}, "-node-class", "db", node={"node_class": "db"}), "node_class web -> db"),
         (
