@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from typing import Any, NamedTuple
 
+from nomad_testkit.baseline.changed_fact import ChangedFact
 from nomad_testkit.baseline.owners import NAME
 from nomad_testkit.baseline.record import (
     ERRORS,
     FINDINGS,
     ROLE,
     WARNINGS,
-    Value,
     kind_of,
 )
 from nomad_testkit.baseline.sentences import sentence_of, with_places
@@ -31,27 +31,8 @@ _MOST_ALIKE = 3
 
 
 @dataclass(frozen=True)
-class Difference:
-    """One fact that differs; a value is None in the record that does not have it."""
-
-    group: str
-    section: str
-    key: str
-    old: Value
-    new: Value
-    is_loss: bool
-    detail: str = ""
-    """The log line or finding behind it, if the record has just been made."""
-    items: Sequence[str] = field(default=(), compare=False)
-    """The parts of a loss that are accepted one by one, if its values only sum them up."""
-    hosts: Sequence[str] = ()
-    """The hosts that have lost it, if others of the group have not."""
-    sentence: str = field(default="", compare=False)
-    """What has happened, without the place, if its key and values do not tell that well. No acceptance matches it."""
-    parts: Sequence[str] = field(default=(), compare=False)
-    """Of a file in an AMI: its changed attributes, and its lines after ``-`` or ``+``."""
-    package: str = field(default="", compare=False)
-    """The package, or the upgraded agent, with which it has come or gone."""
+class Difference(ChangedFact):
+    """A changed fact, as the verdict uses it."""
 
     @property
     def places(self) -> Sequence[str]:

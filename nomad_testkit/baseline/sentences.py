@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
+from nomad_testkit.baseline.changed_fact import ChangedFact
 from nomad_testkit.baseline.edits import Edit, edits_between
 from nomad_testkit.baseline.record import CONFIGURATION, FINDINGS, JOB_SPECS, SUITES, THE_AMI, kind_of
 from nomad_testkit.baseline.sources.findings import rule_of
 from nomad_testkit.baseline.units import with_unit
 from nomad_testkit.baseline.views.delta import items_of
 from nomad_testkit.words import in_a_row
-
-if TYPE_CHECKING:
-    from nomad_testkit.baseline.difference import Difference
 
 THE_ROLE = "the role "
 """Begins a sentence about a permission, in which "on" stands before its resources."""
@@ -74,7 +71,7 @@ _NAMED_AFTER_OWNER = re.compile(r"[\w-]*<time of (?P<owner>[^<>]+)>")
 """A name that Terraform has made from a prefix."""
 
 
-def sentence_of(one: Difference) -> str:
+def sentence_of(one: ChangedFact) -> str:
     """Tell what has happened, without the place."""
     if one.sentence:
         where = " at the load balancer" if one.section.endswith(" of balancers") else ""
@@ -89,12 +86,12 @@ def sentence_of(one: Difference) -> str:
     return f"{text}: {one.detail}" if one.detail and not (is_content and None in (one.old, one.new)) else text
 
 
-def subject_of(one: Difference) -> str:
+def subject_of(one: ChangedFact) -> str:
     """Return what has changed."""
     return _from_table(_SUBJECTS, one) or f"{one.section}: {one.key}"
 
 
-def edits_of(one: Difference) -> list[Edit]:
+def edits_of(one: ChangedFact) -> list[Edit]:
     """Return the edits of a changed file or list; none for any other difference."""
     if one.parts:
         return edits_in_file(one) if one.old and one.new else []
@@ -105,19 +102,19 @@ def edits_of(one: Difference) -> list[Edit]:
     return edits_between([line for line in before if line not in now], [line for line in now if line not in before])
 
 
-def edits_in_file(one: Difference) -> list[Edit]:
+def edits_in_file(one: ChangedFact) -> list[Edit]:
     """Return the edits of a file in an AMI, even if it is new or gone."""
     removed, added = ([line[2:] for line in one.parts if line.startswith(sign)] for sign in ("- ", "+ "))
     moved = [line for line in removed if line in added and "(hidden" not in line]
     return edits_between([line for line in removed if line not in moved], [line for line in added if line not in moved])
 
 
-def attributes_of(one: Difference) -> list[str]:
+def attributes_of(one: ChangedFact) -> list[str]:
     """Return what has changed of a file besides its lines, such as its mode."""
     return [part for part in one.parts if not part.startswith(("- ", "+ "))]
 
 
-def with_edits(one: Difference, edits: Sequence[Edit]) -> str:
+def with_edits(one: ChangedFact, edits: Sequence[Edit]) -> str:
     """Tell some of the edits of a file or list."""
     return f"{subject_of(one)}: {'; '.join([*attributes_of(one), *map(str, edits)])}"
 
@@ -141,7 +138,7 @@ def hosts_among(places: Sequence[str]) -> list[str]:
     return [place for place in dict.fromkeys(places) if place not in (SUITES, CONFIGURATION, JOB_SPECS, THE_AMI)]
 
 
-def _of_finding(one: Difference) -> str:
+def _of_finding(one: ChangedFact) -> str:
     rule, found = rule_of(one.key), one.key.partition(": ")[2]
     if one.new is None:
         return f"the audit no longer reports {rule}: {found}"
@@ -151,7 +148,7 @@ def _of_finding(one: Difference) -> str:
     return f"the audit's finding {rule} changed from {old} to {new}: {one.detail or found}"
 
 
-def _of_switch(one: Difference) -> str:
+def _of_switch(one: ChangedFact) -> str:
     if one.new is True and not one.old:
         return _from_table(_SWITCHES, one, now="now")
     if one.old is True and not one.new:
@@ -159,7 +156,7 @@ def _of_switch(one: Difference) -> str:
     return ""
 
 
-def _of_value(one: Difference) -> str:
+def _of_value(one: ChangedFact) -> str:
     subject, (old, new) = subject_of(one), values_of(one)
     if one.old is None:
         return f"{subject} is new" if one.new is True else f"{subject} is new: {new}"
@@ -170,12 +167,12 @@ def _of_value(one: Difference) -> str:
     return f"{subject} changed from {old} to {new}" if one.is_loss else f"{subject} {old} -> {new}"
 
 
-def values_of(one: Difference) -> tuple[str, str]:
+def values_of(one: ChangedFact) -> tuple[str, str]:
     """Return the old and the new value, with their units."""
     return with_unit(one.section, one.key, one.old), with_unit(one.section, one.key, one.new)
 
 
-def _from_table(table: dict[str, str], one: Difference, **words: str) -> str:
+def _from_table(table: dict[str, str], one: ChangedFact, **words: str) -> str:
     for pattern, template in table.items():
         if found := re.fullmatch(pattern, f"{one.section}: {one.key}"):
             return template.format(*found.groups(), group=one.group, **words)
