@@ -36,18 +36,28 @@ def of_job(event: JobEvent) -> list[Result]:
         return [Result(JOB, event.job, FAILED, cause, values=values, details=details, sentences=sentences)]
     outcome = _OUTCOMES[event.after]
     cause = "" if outcome == PASSED else event.cause
+    verb = "now crashes" if event.has_crashed else "no longer works here"
+    regression = _sentence(event, verb) if event.reason else ""
     if not event.change:
-        verb = "now crashes" if event.has_crashed else "no longer works here"
-        return [Result(JOB, event.job, outcome, cause, as_regression=_sentence(event, verb) if event.reason else "")]
+        return [Result(JOB, event.job, outcome, cause, as_regression=regression)]
     # A rollout begins on the old AMI, on which tonight's job need not work.
     has_no_start = event.change == "rollout" and event.before != "works"
     if has_no_start or event.runs_only_once or not event.file:
         return []
-    return [Result(CHECK, f"the job {event.job} {when}", outcome, cause, follows=(id_of(JOB, event.job),))]
+    return [
+        Result(
+            CHECK,
+            f"the job {event.job} {when}",
+            outcome,
+            cause,
+            follows=(id_of(JOB, event.job),),
+            as_regression=regression,
+        )
+    ]
 
 
 def _sentence(event: JobEvent, verb: str) -> str:
-    when = f" after the {event.change}" if event.change else ""
+    when = f" after the {event.change}" if event.change and event.failed else ""
     return cut_middle(f"job {event.job} {verb}{when}: {event.reason or event.cause}", _WIDTH)
 
 
