@@ -14,7 +14,7 @@ from nomad_testkit.baseline.views.resources import RESOURCE
 from nomad_testkit.nightly.deleted_jobs import Deletions
 from nomad_testkit.provision.terraform.config.job_resources import stand_in_address
 from nomad_testkit.results.result import FAILED, JOB, PASSED, Result, id_of
-from nomad_testkit.scenarios.jobs.limits import LIMITS
+from nomad_testkit.scenarios.jobs.limits import MAX_KILL_TIMEOUT, OVER_LIMIT
 from nomad_testkit.words import short_list
 
 
@@ -69,9 +69,7 @@ class JobChanges:
         failures = [one for one in results if one.outcome == FAILED]
         lost = [(result, one) for result in failures for one in _differences(result) if one.group == JOB_SPECS]
         users = [(result, dependents(one.key, self.new or {})) for result, one in lost if one.section == SERVICES]
-        limits = {
-            limit.key: one.id for limit in LIMITS for one in failures if one.id == limit.id and not is_accepted(one)
-        }
+        cuts = [one for one in failures if one.subject == OVER_LIMIT and not is_accepted(one)]
 
         def explained(result: Result) -> Result:
             differences = _differences(result)
@@ -79,8 +77,9 @@ class JobChanges:
             causes = [loss for loss, needing in users if jobs & needing]
             if result.outcome == FAILED and not result.is_loss:  # it would fail the next night, without that cause
                 causes = [loss for loss in causes if not is_accepted(loss)]
-            ids = [*(loss.id for loss in causes), *(limits[one.key] for one in differences if one.key in limits)]
-            return replace(result, follows=(*result.follows, *ids))
+            if any(one.key == MAX_KILL_TIMEOUT for one in differences):
+                causes += cuts
+            return replace(result, follows=(*result.follows, *(one.id for one in causes)))
 
         found = [one if one.outcome == PASSED else explained(one) for one in results]
         return [_with_symptoms(one, found) if any(one.id == loss.id for loss, _ in users) else one for one in found]

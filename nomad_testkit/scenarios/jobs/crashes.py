@@ -50,7 +50,7 @@ class Crashes:
     def are_too_many(self) -> bool:
         """Whether the job is given up."""
         # Another job may install a missing binary, so that needs a crash since the last one came up.
-        if not self._before and (self._is_invalid or (self._cannot_execute and self.count)):
+        if not self._before and (self._is_invalid or (self._cannot_execute and self.count > 0)):
             return True
         return self.count >= CRASHES + (self._before.crashes if self._before else 0)
 

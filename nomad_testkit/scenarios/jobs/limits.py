@@ -1,16 +1,16 @@
-"""Find the settings of a job that its clients silently cap. Nomad itself refuses or warns of all other excesses."""
+"""Find the tasks whose `kill_timeout` their clients cut without a warning."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess, headline
 from nomad_testkit.jobs.demands import Client, Needs, driver_fault, ready_clients
 from nomad_testkit.jobs.durations import SECOND, as_duration
-from nomad_testkit.results.result import DEFECT, FAILED, Result, id_of
+from nomad_testkit.results.result import DEFECT, FAILED, Result
 from nomad_testkit.settings.durations import parse_duration
 from nomad_testkit.words import short_list
 
@@ -21,78 +21,45 @@ if TYPE_CHECKING:
 
 Json = Mapping[str, Any]
 
+MAX_KILL_TIMEOUT = "Client.MaxKillTimeout"
+"""The limit's key in a record."""
+OVER_LIMIT = "job-over-limit: max_kill_timeout"
+"""The subject of the failure, which all jobs share."""
 _DEFAULT_KILL_TIMEOUT = 5 * SECOND
-_REMEDY = "Change the clients' limit or the job: Nomad applies the limit without a warning."
-
-
-class Limit(NamedTuple):
-    """A client's limit for a duration in a job."""
-
-    name: str
-    key: str
-    """Its path in GET /v1/agent/self, and so in a record."""
-    setting: str
-    is_minimum: bool = False
-
-    @property
-    def subject(self) -> str:
-        """That of its failure, which all jobs share."""
-        return f"job-over-limit: {self.name}"
-
-    @property
-    def id(self) -> str:
-        """That of its failure."""
-        return id_of(DEFECT, self.subject)
-
-    def in_config(self, config: Json) -> int:
-        """Return it in nanoseconds; 0 if an agent has none."""
-        value: Any = config
-        for step in self.key.split("."):
-            value = (value or {}).get(step)
-        return round((parse_duration(value) or 0) * SECOND) if isinstance(value, str) else int(value or 0)
-
-
-_KILL = Limit("max_kill_timeout", "Client.MaxKillTimeout", "kill_timeout")
-_MIN_WAIT = Limit("wait_bounds.min", "Client.TemplateConfig.WaitBounds.Min", "template wait.min", is_minimum=True)
-_MAX_WAIT = Limit("wait_bounds.max", "Client.TemplateConfig.WaitBounds.Max", "template wait.max")
-LIMITS = (_KILL, _MIN_WAIT, _MAX_WAIT)
+_REMEDY = "Raise max_kill_timeout on the clients, or lower the job's kill_timeout."
 
 
 def exceeded_limits(cluster: Cluster, rows: Sequence[Row]) -> list[Result]:
-    """Return one failure for each limit that a submitted job exceeds. A job that cannot be checked gets a note."""
-    found: dict[Limit, set[tuple[str, str, str]]] = {}
+    """Return one failure for all jobs that ask for too much, or none. A job that cannot be checked gets a note."""
+    found: set[str] = set()
     for row in rows:
         try:
-            for limit, asked, allowed in _of_job(cluster, row.watched) if row.watched else ():
-                found.setdefault(limit, set()).add((row.submission.name, asked, allowed))
+            if row.watched:
+                found.update(f"job {row.submission.name} {cut}" for cut in _of_job(cluster, row.watched))
         except (AgentApiError, HostError, NeedsAccess) as error:
-            row.notes.append(f"the limits of its clients were not checked: {headline(error)}")
-    return [_failure(limit, sorted(jobs)) for limit, jobs in found.items()]
+            row.notes.append(f"the max_kill_timeout of its clients was not checked: {headline(error)}")
+    if not found:
+        return []
+    cuts = sorted(found)
+    cause = f"the clients' max_kill_timeout cuts the kill_timeout of {short_list(cuts, 2)}"
+    return [Result(DEFECT, OVER_LIMIT, FAILED, cause, _REMEDY, tuple(cuts), "\n".join(cuts[2:]))]
 
 
-def excesses(group: Json, config: Json) -> Iterator[tuple[Limit, str, str]]:
-    """Yield each limit of an agent that a task group exceeds, with what is asked and what is allowed."""
-    for limit, asked in _demands(group):
-        allowed = limit.in_config(config)
-        if allowed and (asked < allowed if limit.is_minimum else asked > allowed):
-            yield limit, as_duration(asked), as_duration(allowed)
+def cuts_of(group: Json, config: Json) -> list[str]:
+    """Describe how an agent with this configuration cuts each timeout of a task group."""
+    allowed = round((parse_duration(config["Client"]["MaxKillTimeout"]) or 0) * SECOND)
+    return [f"from {as_duration(asked)} to {as_duration(allowed)}" for asked in _timeouts(group) if asked > allowed > 0]
 
 
-def _demands(group: Json) -> Iterator[tuple[Limit, int]]:
-    for task in group["Tasks"]:
-        if task.get("KillTimeout") not in (None, _DEFAULT_KILL_TIMEOUT):
-            yield _KILL, task["KillTimeout"]
-        for template in task.get("Templates") or ():
-            wait = template.get("Wait") or {}
-            yield from ((limit, wait[key]) for limit, key in ((_MIN_WAIT, "Min"), (_MAX_WAIT, "Max")) if wait.get(key))
+def _timeouts(group: Json) -> set[int]:
+    return {task.get("KillTimeout") or 0 for task in group["Tasks"]} - {0, _DEFAULT_KILL_TIMEOUT}
 
 
-def _of_job(cluster: Cluster, job: Job) -> Iterator[tuple[Limit, str, str]]:
-    for group in job.spec["TaskGroups"]:
-        if any(_demands(group)):
-            for client in _clients_of(job, group):
-                if host := host_of(cluster, client):
-                    yield from excesses(group, once_started(host.nomad.agent)["config"])
+def _of_job(cluster: Cluster, job: Job) -> Iterator[str]:
+    for group in filter(_timeouts, job.spec["TaskGroups"]):
+        for client in _clients_of(job, group):
+            if host := host_of(cluster, client):
+                yield from cuts_of(group, once_started(host.nomad.agent)["config"])
 
 
 def _clients_of(job: Job, group: Json) -> list[Client]:
@@ -106,10 +73,3 @@ def _clients_of(job: Job, group: Json) -> list[Client]:
         fitting = [one for one in needs.in_scope(clients) if not any(driver_fault(one, name) for name in needs.drivers)]
         used.update(one["ID"] for one in fitting)
     return [client for client in clients if client["ID"] in used]
-
-
-def _failure(limit: Limit, jobs: Sequence[tuple[str, str, str]]) -> Result:
-    cuts = [f"job {job} from {asked} to {allowed}" for job, asked, allowed in jobs]
-    verb = "raises" if limit.is_minimum else "cuts"
-    cause = f"the clients' {limit.name} {verb} the {limit.setting} of {short_list(cuts, 2)}"
-    return Result(DEFECT, limit.subject, FAILED, cause, _REMEDY, tuple(cuts), "\n".join(cuts[2:]))

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from nomad_testkit.baseline.difference import Difference
+from nomad_testkit.baseline.owners import without_owners
 from nomad_testkit.baseline.record import Facts, Group, Value
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.views.job_facts import JobFacts
@@ -47,7 +48,7 @@ def job_view(cluster: Cluster, jobs: Sequence[JobFile]) -> Group:
         return without_run_id(text).replace(f"{top}/", "./")  # a review's base is in another directory
 
     def of_a_resource(text: str) -> str:
-        return of_a_file(deployment.general(text) if deployment else text)
+        return of_a_file(without_owners(deployment.general(text)) if deployment else text)
 
     public = _public_files(top)
     sections: dict[str, Facts] = {}

@@ -62,7 +62,7 @@ class FakeNomad:
         if self.errors.get(name):
             raise self.errors[name].pop(0)
 
-    def parse(self, hcl: str, *, variables: str = "", hcl1: bool = False) -> dict[str, Any]:
+    def parse(self, hcl: str, *, variables: str = "", hcl1: bool = False, canonicalize: bool = True) -> dict[str, Any]:
         self._call("parse")
         if self.only_hcl1 and not hcl1:
             raise refused(400)

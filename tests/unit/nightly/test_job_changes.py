@@ -5,6 +5,7 @@ import subprocess
 from dataclasses import replace
 from datetime import date
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -15,14 +16,16 @@ from nomad_testkit.baseline.record import JOB_SPECS, JOBS, SUITES, Facts, Group,
 from nomad_testkit.baseline.views.job_facts import JobFacts
 from nomad_testkit.baseline.views.job_services import Jobs, service_facts
 from nomad_testkit.baseline.views.jobs import ADDRESS, FILE, UNPARSED
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.events import JobEvent
 from nomad_testkit.jobs.durations import SECOND
 from nomad_testkit.nightly.job_changes import JobChanges
 from nomad_testkit.redaction.safe_code import words_in
 from nomad_testkit.results.of_events import of_job
-from nomad_testkit.results.result import DEFECT, FAILED, JOB, NOT_JUDGED, PASSED, Result
+from nomad_testkit.results.result import DEFECT, FAILED, JOB, NOT_JUDGED, PASSED, Outcome, Result
 from nomad_testkit.results.verdict import judge
-from nomad_testkit.scenarios.jobs.limits import LIMITS, excesses
+from nomad_testkit.scenarios.jobs.crashes import Crashes
+from nomad_testkit.scenarios.jobs.limits import MAX_KILL_TIMEOUT, OVER_LIMIT, cuts_of
 from nomad_testkit.scenarios.jobs.view import _public_files
 
 Json = dict[str, Any]
@@ -122,21 +125,22 @@ def test_symptoms_follow_their_cause(is_accepted: bool, others: list[str]) -> No
     old = {**new, "job api": job(service())}
     results = [
         *(one.result() for one in differences(old, new)),
-        Result(DEFECT, LIMITS[0].subject, FAILED),
+        Result(DEFECT, OVER_LIMIT, FAILED),
         Result(JOB, "bystander", FAILED),
         Difference(SUITES, JOBS, "proxy: GET /", 200, 502, True).result(),
         Result(JOB, "edge", FAILED),
-        Difference("clients", "config nomad", LIMITS[0].key, "10m", "30s", True).result(),
+        Difference("clients", "config nomad", MAX_KILL_TIMEOUT, "10m", "30s", True).result(),
     ]
     failures = judge((), JobChanges(old, new).with_causes(results, lambda _: is_accepted), (), (), TODAY).failures
-    assert [one.subject for one in failures] == ["services: api", LIMITS[0].subject, "bystander", *others]
+    assert [one.subject for one in failures] == ["services: api", OVER_LIMIT, "bystander", *others]
     assert "but job proxy still looks it up; job proxy now answers 502" in failures[0].cause
 
 
 def test_a_rejected_file_is_one_failure() -> None:
     changes = JobChanges({"job api": job({})}, {"job api.nomad": {FILE: "jobs/api.nomad", UNPARSED: True}})
     earlier = changes.still_expected([Result(JOB, "api", PASSED)], [])
-    for outcome, subject in ((FAILED, "api.nomad"), (NOT_JUDGED, "api")):
+    subjects: dict[Outcome, str] = {FAILED: "api.nomad", NOT_JUDGED: "api"}
+    for outcome, subject in subjects.items():
         failures = judge((), [Result(JOB, "api.nomad", outcome)], earlier, (), TODAY).failures
         assert [one.subject for one in failures] == [subject]
 
@@ -185,18 +189,28 @@ def test_an_ignored_job_is_not_public(tmp_path: Path, edit: str) -> None:
     assert {file.name for file in _public_files(tmp_path) if file.suffix == ".nomad"} == {"api.nomad"}
 
 
+@pytest.mark.parametrize(("seconds", "cuts"), [(300, ["from 5m to 3s"]), (3, []), (5, [])])
+def test_a_client_cuts_only_what_a_job_asks_for(seconds: int, cuts: list[str]) -> None:
+    assert cuts_of({"Tasks": [{"KillTimeout": seconds * SECOND}]}, {"Client": {"MaxKillTimeout": "3s"}}) == cuts
+
+
 @pytest.mark.parametrize(
-    ("task", "expected"),
+    ("status", "event", "restarts", "is_given_up"),
     [
-        ({"KillTimeout": 300 * SECOND}, [("max_kill_timeout", "5m", "3s")]),
-        ({"KillTimeout": 3 * SECOND}, []),
-        ({"KillTimeout": 5 * SECOND}, []),
-        (template("", Wait={"Min": SECOND, "Max": 60 * SECOND}), [("wait_bounds.min", "1s", "2s")]),
+        ("failed", "Failed Validation: no variable", 0, True),
+        ("pending", "Terminated: Exit Code: 127", 2, True),
+        ("pending", "Terminated: Exit Code: 127", 1, False),
+        ("running", "Terminated: Exit Code: 127", 2, False),
+        ("pending", "Terminated: Exit Code: 1", 2, False),
     ],
 )
-def test_a_client_caps_only_what_a_job_asks_for(task: Json, expected: list[tuple[str, str, str]]) -> None:
-    config = {"Client": {"MaxKillTimeout": "3s", "TemplateConfig": {"WaitBounds": {"Min": 2 * SECOND}}}}
-    assert [(limit.name, asked, allowed) for limit, asked, allowed in excesses({"Tasks": [task]}, config)] == expected
+def test_only_a_certain_crash_ends_the_wait(status: str, event: str, restarts: int, is_given_up: bool) -> None:
+    alloc = ParsedAllocation("a", "api.g[0]", "g", "n", "run", status, f"task t: {event}", restarts=restarts)
+    crashes = Crashes(None)
+    for allocations in ([], [alloc]):
+        state: Any = SimpleNamespace(allocations=allocations, everywhere=False)
+        crashes.note(state, 0)
+    assert crashes.are_too_many == is_given_up
 
 
 def test_a_crash_has_no_excuse_if_the_job_has_worked() -> None:

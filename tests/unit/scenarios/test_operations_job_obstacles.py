@@ -24,7 +24,7 @@ SPEC = {"ID": "web", "TaskGroups": [{"Name": "web", "Tasks": [{"Name": "web"}]}]
 def read(folder: Path, text: str, *, parses_hcl1: bool) -> JobFile:
     """Read a job file with a Nomad that refuses it as HCL2."""
 
-    def parse(hcl: str, *, variables: str = "", hcl1: bool = False) -> dict[str, Any]:
+    def parse(hcl: str, *, variables: str = "", hcl1: bool = False, canonicalize: bool = True) -> dict[str, Any]:
         if hcl1 and parses_hcl1:
             return SPEC
         raise AgentApiError("nomad", "http://x", 400, "no")
