@@ -119,6 +119,7 @@ def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
     of_views = [one for one in again["changes"] if one["group"] in ("the AMI", "the configuration")]
     assert {one["key"] for one in of_views} == {"a part of user_data"}
     assert harmless in of_views[0]["new"]
+    assert re.search(r"reserved\.memory .*128", again["changed"][0])
 
     git(runner.repository, "update-ref", "refs/remotes/origin/main", "HEAD")
     _a_change_around_the_hosts_is_green(runner, again["ami"])
@@ -151,10 +152,10 @@ def _a_change_of_the_module_is_red(runner: Runner) -> None:
     red = review(runner, is_green=False)
     for cause in (
         "aws_autoscaling_group.servers is replaced because of name, which loses Nomad's quorum",
-        "chore.service on nomad_clients was succeeding, is unable to run",
+        "chore.service on nomad_clients changed from succeeding to unable to run",
         "/usr/local/bin/tool is gone",
-        "a sensitive variable in /var/log/cloud-init-output.log",
-        "access from 0.0.0.0/0 is new",
+        "a sensitive variable now appears in /var/log/cloud-init-output.log",
+        "is now allowed from 0.0.0.0/0",
     ):
         assert any(cause in one["cause"] for one in red["failures"]), cause
     line = (runner.repository / CONFIGURATION).read_text().splitlines().index(SERVERS) + 2
