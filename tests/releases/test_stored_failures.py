@@ -18,7 +18,9 @@ from nomad_testkit.results.coverage import reworded
 HERE = Path(__file__).parent
 RELEASES = sorted(path.parent.name for path in HERE.glob("*/failures.toml"))
 
-NO_FAILURE: dict[tuple[str, str], str] = {}
+NO_FAILURE: dict[tuple[str, str], str] = {
+    ("facts_of_hosts", "config nomad"): "a limit that is lowered to a value of the team's is only a change",
+}
 """By family and case, why what an earlier release has reported is no failure."""
 COVERED_TOO_MUCH = {("upgrade_plans", "servers are destroyed"), ("upgrade_plans", "servers move")}
 """The cases whose entries no longer match, since they leave out which of several resources is destroyed."""
@@ -26,7 +28,18 @@ _OF_THE_WRITER = (1, "only `accept` had it")
 _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
 _IN_WORDS = "a function of `words` gives the same text"
 _OF_A_UNIT = (1, "`unit_properties` makes this query; only a broken host would have quoted it")
+_OF_A_CAUSE = (1, "it was only in a cause, whose result has values of its own")
 RETIRED: dict[str, tuple[int, str]] = {
+    "in {}, ": _OF_A_CAUSE,
+    "on {}, ": _OF_A_CAUSE,
+    "{}: {} is gone{}": _OF_A_CAUSE,
+    "{}: {} is new: {}": _OF_A_CAUSE,
+    "{}{}: {} are {}, such as {}": _OF_A_CAUSE,
+    "the job {} fails {}: {}": _OF_A_CAUSE,
+    "{}s: {} passed before, and is gone": _OF_A_CAUSE,
+    "{}s: {} was judged before, and no longer is: {}": _OF_A_CAUSE,
+    " of /": (1, "it was a test of a key"),
+    "packages": _OF_A_DIFF,
     "and {} more": (6, _IN_WORDS),
     " and {} more": (7, _IN_WORDS),
     "failed": (3, "they were the outcomes of examples, and of the tests that stood for failed steps"),
@@ -59,9 +72,24 @@ RETIRED: dict[str, tuple[int, str]] = {
     "find {} -xdev -name __pycache__ -prune -o -printf '{}' \\( {} \\) -prune": _OF_A_DIFF,
 }
 """For a pinned text, how many of its copies may be gone, and why no acceptance needs them."""
-RETIRED_KINDS: dict[str, str] = {}
+RETIRED_KINDS = {"Difference(the configuration, {}, {})": "its key is passed by name; `configurations` pins its ids"}
 """For a pinned kind, why no acceptance needs it."""
-NEW_KINDS: set[str] = {"Cause(job-crashed)", "Result(once, {})"}
+NEW_KINDS: set[str] = {
+    "Cause(job-crashed)",
+    "Result(once, {})",
+    "Delta(the job)",
+    "Difference(the configuration, {})",
+    "Difference(the team's jobs, {}, the job)",
+    "Difference({}, {} {}, {})",
+    "Difference({}, {})",
+    "Result(check, {}: {})",
+    "Result(defect, changed-at-boot: {})",
+    "Result(defect, job-over-limit: max_kill_timeout)",
+    "Result(defect, load-balancer: {})",
+    "Result(defect, the next host)",
+    "Result(defect, too-few-hosts: {})",
+    "the test test_cluster::test_it_has_the_requested_size",
+}
 """The kinds that no archived release has. Empty it once the release is archived."""
 
 WHAT_TO_DO = """
