@@ -22,6 +22,7 @@ from configurations import write
 from made_nights import made_nights
 from recorded_cluster import recorded
 from release_losses import Cases
+from release_uses import uses
 
 from nomad_testkit import checks, errors
 from nomad_testkit.amis.inspection.defects import RULES, Defect, image_failure
@@ -241,7 +242,7 @@ FAMILIES = {
     for family in (
         *(errors_of_tests, recorded_checks, findings, jobs, upgrade_plans, second_plans, configurations, nights),
         *(losses.facts_of_hosts, losses.facts_of_suites, losses.own_files, losses.networks, losses.equipment),
-        *(losses.permissions, losses.generated_names, losses.resources),
+        *(losses.permissions, losses.generated_names, losses.resources, uses),
     )
 }
 
