@@ -25,7 +25,7 @@ def nomad() -> Mock:
     """Stores the last job that was registered; the parser returns the variables in the meta block."""
     made = Mock(job_prefix="", namespace="default", sharing=None, stored=None)
 
-    def parse(text: str, variables: str) -> Json:
+    def parse(text: str, variables: str, canonicalize: bool) -> Json:
         groups = [
             {"Name": "a", "Count": 1, "Services": [{"Name": "shop", "Tags": ["blue"]}]},
             {"Name": "b", "Count": 1},
