@@ -236,5 +236,5 @@ def probed(
             # The interval of the first look has ended before the tasks started, and lacks their metrics.
             observer.complete(whole_intervals=2)
         if names := short_list(observer.unapplied(), 6):
-            substitutions.record([f"settings that this machine cannot apply, judged by their text: {names}"])
+            substitutions.record([f"settings judged only by text: this machine cannot apply {names}"])
         yield observer

@@ -129,8 +129,8 @@ def with_places(sentence: str, places: Sequence[str]) -> str:
         return sentence
     if sentence.startswith(THE_ROLE):
         return f"{THE_ROLE}of {in_a_row(hosts)} {sentence.removeprefix(THE_ROLE)}"
-    statement, colon, explanation = sentence.partition(": ")
-    return f"{statement} on {in_a_row(hosts)}{colon}{explanation}"
+    statement = re.split(r": | \(was | \(likewise |, so ", sentence)[0]
+    return f"{statement} on {in_a_row(hosts)}{sentence.removeprefix(statement)}"
 
 
 def hosts_among(places: Sequence[str]) -> list[str]:

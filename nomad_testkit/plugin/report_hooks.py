@@ -235,13 +235,13 @@ class Reporter:
         unseen = self._collector.unseen() if self._collector is not None else []
         for line in (*(_mistyped_keys(self._config) if used else ()), *unseen):
             terminalreporter.write_line(f"nomad_testkit: {line}")
+        # `nightly` prints them itself, after its own verdict, and knows what has worked on them before.
+        substituted = [] if self._request.substitutions else substitutions_of(self._config)
         if self._causes:
             terminalreporter.write_sep("=", "what failed", red=True, bold=True)
-            for line in stand_in_warnings(substitutions_of(self._config)):
+            for line in stand_in_warnings(substituted):
                 terminalreporter.write_line(line)
-        # `nightly` prints them itself, after its own verdict.
-        substituted = [] if self._request.substitutions else closing_lines(substitutions_of(self._config))
-        for line in (*self._causes, *substituted, *(f"nomad_testkit: {line}" for line in self._said)):
+        for line in (*self._causes, *closing_lines(substituted), *(f"nomad_testkit: {line}" for line in self._said)):
             terminalreporter.write_line(line)
         return result
 

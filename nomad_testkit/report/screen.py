@@ -11,10 +11,12 @@ from nomad_testkit.words import cut_end
 _LINES = 15
 _LINES_OF_FAILURES = 10
 """If they need more, they share one command to accept."""
-_MOST_FAILURES, _MOST_CHANGED_LINES, _MOST_PARTS, _MOST_IDS = 8, 4, 3, 2
+_MOST_FAILURES, _MOST_CHANGED_LINES, _MOST_PARTS, _MOST_IDS = 20, 4, 3, 2
 _WIDTH, _LONGEST, _WIDTH_OF_TOPICS = 180, 240, 100
 """The longest fills two rows of 120 characters."""
 _MOST_CHANGES = 20
+_MOST_REMEDIES = 8
+"""With more failures, only the report has their remedies."""
 
 
 def screen_lines(closing: Closing) -> list[str]:
@@ -80,7 +82,7 @@ def _failure_lines(failures: Sequence[Objection], *, is_brief: bool) -> Iterator
         for culprit in one.culprits:
             yield from [f"   culprit: {culprit.name}"] if culprit in shown else _culprit_lines(culprit)
             shown.add(culprit)
-        if one.remedy:
+        if one.remedy and len(failures) <= _MOST_REMEDIES:
             yield shortened(f"   remedy: {one.remedy}")
         if one.accept and not ids:
             yield f"   to accept {one.what_is_accepted}: {one.accept}"

@@ -25,8 +25,9 @@ def failing_at_end(request: pytest.FixtureRequest) -> Iterator[list[Result]]:
         raise
     except Exception as error:
         note_results(request.node, results)
-        for failure in (one for one in results if one.outcome == FAILED):
-            error.add_note(f"also: {failure.cause}")
+        if causes := [one.cause for one in results if one.outcome == FAILED]:
+            # A note of one line would be taken for a remedy.
+            error.add_note("\n    ".join(["The test has also found:", *causes]))
         raise
     _conclude(request, results)
 

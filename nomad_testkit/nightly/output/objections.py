@@ -15,11 +15,19 @@ from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import short
-from nomad_testkit.results.result import ERROR, FACT, FINDING, JOB, LOSS_REMEDY, STEP, TEST, Result
+from nomad_testkit.results.result import DEFECT, ERROR, FACT, FINDING, JOB, LOSS_REMEDY, STEP, TEST, Result
 from nomad_testkit.words import cut_end
 
 _LONGEST_TOPIC = 60
 _NOUNS = {JOB: "job", TEST: "test", ERROR: "test", FINDING: "audit finding", STEP: "step"}
+_NOUNS_OF_DEFECTS = {
+    "agent-failed": "agent",
+    "changed-at-boot": "unit",
+    "job-crashed": "job",
+    "job-over-limit": "job",
+    "load-balancer": "load balancer",
+    "unit-failed": "unit",
+}
 _NOUNS_OF_FACTS = {
     "job": ("job", "jobs", "reach"),
     "service": ("services",),
@@ -100,6 +108,8 @@ def noun_of(cause: Failure) -> str:
     if cause.cluster or not cause.results:
         return "deployment"
     first = cause.results[0]
+    if first.kind == DEFECT and (noun := _NOUNS_OF_DEFECTS.get(first.subject.partition(": ")[0])):
+        return noun
     if first.is_of_plan:
         return "Terraform change"
     if first.kind == FACT and first.differences:

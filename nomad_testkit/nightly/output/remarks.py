@@ -17,7 +17,7 @@ from nomad_testkit.report.closing import Remark
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import NAME
 from nomad_testkit.results.reasons import by_cause
-from nomad_testkit.results.result import CHECK, FINDING, JOB, PASSED, WARNED
+from nomad_testkit.results.result import CHECK, FINDING, JOB, WARNED
 from nomad_testkit.substitutions import stand_in_warnings
 from nomad_testkit.words import counted
 
@@ -97,8 +97,6 @@ def untested(example: ExampleSummary) -> Iterator[Remark]:
         which = verdict.missing[0] if len(verdict.missing) == 1 else f"{tests} of {', '.join(suites)}"
         yield Remark("not releasable", f"no result for {which}", tests)
     failed = {one.subject for one in verdict.failures if one.kind == JOB} if verdict else set()
-    worked = {one.subject for one in start.baseline.results if (one.kind, one.outcome) == (JOB, PASSED)}
-    failed |= {row.job for row in jobs if row.has_crashed and row.job in worked}  # its cause may be the failure
     if unjudged := [row.job for row in jobs if not (row.is_judged or row.job in failed)]:
         topic = f"{len(unjudged)} of {counted(len(jobs), 'job')}"
         yield Remark(NOT_TESTED, f"{topic}: {', '.join(unjudged)}", topic)
@@ -112,5 +110,5 @@ def untested(example: ExampleSummary) -> Iterator[Remark]:
         yield from (Remark("note", line, "a part of the upgrade") for line in (*start.notes, *start.baseline.notes))
     for line in report.substitutions:
         if not (example.stand_ins and stand_in_warnings([line])):
-            title = line.partition(": ")[0]
+            title = "the real image" if stand_in_warnings([line]) else line.partition(": ")[0]
             yield Remark(NOT_TESTED, line, title if len(title) <= _LONGEST_TOPIC else "what was substituted")

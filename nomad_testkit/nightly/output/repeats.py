@@ -90,6 +90,9 @@ def _content_of(one: Difference) -> list[Edit]:
     """Return the edits of a single value, or of what is new or gone as a whole."""
     if edits := edits_in_file(one):
         return edits
+    attributes = [re.fullmatch(r"(\w+) (\S+) -> (\S+)", part) for part in one.parts]
+    if attributes and all(attributes):
+        return [Edit(found[1], found[2], found[3]) for found in attributes if found]
     if one.detail:
         return [Edit("", "", one.detail)]
     return [Edit("", *values_of(one))]
@@ -107,6 +110,8 @@ def _is_told(one: Difference, edit: Edit, others: Sequence[Difference]) -> bool:
     """Return whether changes with a similar name have all the values of an edit."""
     if origin_of(one) == Origin.RESOURCE and _is_told_by_grants(one, edit, others):
         return True
+    if not edit.new and _is_lost(edit, others):
+        return True
     values = _words(" ".join(values_in(edit.old))) ^ _words(" ".join(values_in(edit.new)))
     if origin_of(one) == Origin.EFFECT and values <= _NO_VALUE:
         # It has only a name, such as meta.rack.
@@ -117,6 +122,13 @@ def _is_told(one: Difference, edit: Edit, others: Sequence[Difference]) -> bool:
     is_distinct = bool(edit.old and edit.new) and any("." in value for value in values)
     related = [str(other) for other in others if is_distinct or names & _names(str(other))]
     return bool(values) and any(values <= _words(text) for text in related)
+
+
+def _is_lost(removal: Edit, others: Sequence[Difference]) -> bool:
+    """Return whether a loss names the one setting that an edit removes or empties. It may not show the value."""
+    assignment = re.fullmatch(r"(?:export )?([\w.-]+) *=[^=]*", removal.old)
+    name = removal.name or (assignment[1] if assignment else "")
+    return any(other.is_loss and name in str(other).split()[:2] for other in others)
 
 
 def _is_told_by_grants(resource: Difference, edit: Edit, others: Sequence[Difference]) -> bool:

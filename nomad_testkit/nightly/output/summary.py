@@ -11,6 +11,7 @@ from pathlib import Path
 
 from nomad_testkit.downloads.source_images.mapping import source_lines
 from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
+from nomad_testkit.events import JobEvent
 from nomad_testkit.files.formats import this_release
 from nomad_testkit.nightly.night import ExampleRun, Night, Step
 from nomad_testkit.nightly.request import Places
@@ -19,9 +20,10 @@ from nomad_testkit.report.causes import causes, failed_results
 from nomad_testkit.report.model import ExampleRow, RunOutcome, RunReport
 from nomad_testkit.report.origin import origin
 from nomad_testkit.results.acceptances import accept_command
-from nomad_testkit.results.result import FAILED, JOB, STEP, TEST, Result
+from nomad_testkit.results.result import FAILED, JOB, PASSED, STEP, TEST, Result
 from nomad_testkit.results.verdict import Verdict
 from nomad_testkit.runs.substituted import stored_substitutions
+from nomad_testkit.scenarios.jobs.outcome import FAILS
 from nomad_testkit.substitutions import stand_in_warnings
 from nomad_testkit.targets.embedded.imported import images_path
 from nomad_testkit.targets.embedded.source_images import cited
@@ -116,7 +118,8 @@ def _of_first(night: Night) -> ExampleSummary:
 def _session_report(run: ExampleRun) -> RunReport:
     if run.tested and run.tested.report:
         report = run.tested.report
-        return replace(report, substitutions=_each_once(report.substitutions, run.start.amis.values()))
+        jobs = tuple(_as_judged(row, run.start.baseline.results) for row in report.jobs)
+        return replace(report, jobs=jobs, substitutions=_each_once(report.substitutions, run.start.amis.values()))
     return RunReport(
         "failed",
         0.0,
@@ -126,6 +129,12 @@ def _session_report(run: ExampleRun) -> RunReport:
         origin=origin(os.environ, Path.cwd()),
         substitutions=tuple(stored_substitutions(run.places.folder)),
     )
+
+
+def _as_judged(row: JobEvent, earlier: Sequence[Result]) -> JobEvent:
+    """A session excuses a crash that its made-up values may have caused, but the job has worked with them before."""
+    has_worked = any((one.kind, one.subject, one.outcome) == (JOB, row.job, PASSED) for one in earlier)
+    return replace(row, after=FAILS, failed=True) if has_worked and row.has_crashed and not row.change else row
 
 
 def _with_verdict(report: RunReport, verdict: Verdict) -> tuple[RunReport, list[StepFailure]]:

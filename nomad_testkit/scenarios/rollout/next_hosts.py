@@ -30,7 +30,7 @@ from nomad_testkit.targets.aws.scaling_groups import (
     template_of,
 )
 from nomad_testkit.targets.base import as_target
-from nomad_testkit.words import short_list
+from nomad_testkit.words import in_a_row, short_list
 
 NEXT_HOST = "the next host"
 """The subject of all failures."""
@@ -128,7 +128,7 @@ def _stuck(host: NextHost) -> Result:
     effect = "no later AMI or user data will reach new hosts"
     if host.outdated:
         nouns = list(dict.fromkeys(noun for key, noun in _NOUNS.items() if key in host.outdated))
-        effect = f"new hosts get the old {short_list(nouns, _MOST_LISTED) or 'settings'}"
+        effect = f"new hosts get the old {in_a_row(nouns) or 'settings'}"
     cause = f"launch template version {host.version} does not follow the template's changes, so {effect}"
     remedy = "Set the group's version to the template's latest_version, and keep it out of ignore_changes."
     if host.source.stuck_on == DEFAULT:

@@ -108,6 +108,18 @@ def test_a_loss_tells_only_its_own_part_of_the_user_data() -> None:
     assert list(change_lines([change], [loss], GROUPS)) == ["clients: user data: added `swapoff -a`"]
 
 
+@pytest.mark.parametrize(
+    ("sentence", "change"),
+    [
+        ("/etc/a.conf is now group-writable (0644 -> 0664)", file("/etc/a.conf", True, True, "mode 644 -> 664")),
+        ("BUCKET in /etc/a is now empty", resource("aws_instance.a", "user_data", ["BUCKET=up"], ["BUCKET="])),
+    ],
+)
+def test_a_loss_is_no_change_too(sentence: str, change: Difference) -> None:
+    loss = Difference("clients", "settings", "a", True, None, True, sentence=sentence)
+    assert list(change_lines([change], [loss], GROUPS)) == []
+
+
 ALLOW = {"Effect": "Allow", "Action": ["s3:Get", "s3:Put"], "Resource": "up/*"}
 
 

@@ -103,13 +103,13 @@ def test_github_and_the_report_have_the_same_closing(monkeypatch: pytest.MonkeyP
 
 def test_many_failures_fit_and_none_is_silent() -> None:
     many = [
-        Difference("clients", f"part{number:02}", f"part{number:02}", 1, 2, number < 20).result()
-        for number in range(60)
+        Difference("clients", f"part{number:02}", f"part{number:02}", 1, 2, number < 30).result()
+        for number in range(70)
     ]
     lines = closing_lines(night_with(*many))
-    assert len([line for line in lines if not line.startswith("changed")]) <= 16
+    assert len([line for line in lines if not line.startswith("changed")]) <= 28
     assert "changed: 21 more, which the report has" in lines
-    assert all(f"part{number:02}" in "".join(lines) for number in range(20))
+    assert all(f"part{number:02}" in "".join(lines) for number in range(30))
     assert lines[2].endswith(f"[{many[0].id}]")
 
 

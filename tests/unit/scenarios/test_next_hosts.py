@@ -135,5 +135,5 @@ def test_the_cause_begins_with_the_version() -> None:
     (result,) = judge_next_hosts({"a": NextHost(STUCK, "$Default", ["ImageId", "UserData"])}, {})
     assert result.cause == (
         "launch template version $Default does not follow the template's changes, "
-        "so new hosts get the old AMI, user data"
+        "so new hosts get the old AMI and user data"
     )
