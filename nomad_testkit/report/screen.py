@@ -12,8 +12,9 @@ _LINES = 15
 _LINES_OF_FAILURES = 10
 """If they need more, they share one command to accept."""
 _MOST_FAILURES, _MOST_CHANGED_LINES, _MOST_PARTS, _MOST_IDS = 20, 4, 3, 2
-_WIDTH, _LONGEST, _WIDTH_OF_TOPICS = 180, 240, 100
-"""The longest fills two rows of 120 characters."""
+_WIDTH, _WIDTH_OF_TOPICS = 180, 100
+LONGEST = 240
+"""A failure or a change fits into two rows of 120 characters."""
 _MOST_CHANGES = 20
 _MOST_REMEDIES = 8
 """With more failures, only the report has their remedies."""
@@ -46,7 +47,7 @@ def screen_lines(closing: Closing) -> list[str]:
 
 def _change_lines(changes: Sequence[Remark]) -> list[str]:
     shown = changes if len(changes) <= _MOST_CHANGES else changes[: _MOST_CHANGES - 1]
-    lines = [cut_end(str(one), _LONGEST) for one in shown]
+    lines = [cut_end(str(one), LONGEST) for one in shown]
     if rest := len(changes) - len(shown):
         lines.append(f"changed: {rest} more, which the report has")
     return lines
@@ -73,8 +74,8 @@ def _failure_lines(failures: Sequence[Objection], *, is_brief: bool) -> Iterator
         first, *others = one.cause.parts or [one.cause.sentence]
         ids = _few_ids(one) if is_brief else ""
         brackets = f" [{ids}]" if ids else ""
-        yield shortened(f"{one.label}: {first}", _LONGEST - len(brackets)) + brackets
-        yield from (shortened(f"   also: {part}", _LONGEST) for part in others[:_MOST_PARTS])
+        yield shortened(f"{one.label}: {first}", LONGEST - len(brackets)) + brackets
+        yield from (shortened(f"   also: {part}", LONGEST) for part in others[:_MOST_PARTS])
         if rest := others[_MOST_PARTS:]:
             yield f"   also: {len(rest)} more, which the report has"
         if one.successors:
@@ -114,7 +115,7 @@ def _shared(sections: Mapping[str, Sequence[Remark]], lines: int) -> dict[str, i
 def _first_clauses(line: str) -> str:
     """Shorten a remark by whole clauses, if it has several."""
     clauses = line[:_WIDTH].rpartition("; ")[0]
-    return f"{clauses}; ..." if len(line) > _WIDTH and len(clauses) > _WIDTH // 2 else shortened(line, _LONGEST)
+    return f"{clauses}; ..." if len(line) > _WIDTH and len(clauses) > _WIDTH // 2 else shortened(line, LONGEST)
 
 
 def _remark_lines(label: str, remarks: Sequence[Remark], room: int) -> list[str]:

@@ -7,11 +7,14 @@ from dataclasses import replace
 
 from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.nightly.night import ExampleRun, Review
+from nomad_testkit.nightly.output.cause_first import cause_first
 from nomad_testkit.nightly.output.objections import grouped, topic_of
 from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.redaction import redact
+from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import listed, of_example
 from nomad_testkit.report.model import RunReport
+from nomad_testkit.report.screen import LONGEST
 from nomad_testkit.results.result import Result
 
 _WIDTH = 100
@@ -21,7 +24,7 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
     """Yield the lines of one example that are never left out: the base's failures, and what is left to the night."""
     causes = list(grouped(replace(report, clusters=(), failures=tuple(inherited_failures(example)))))
     if len(causes) == 1:
-        yield f"the base fails too: {causes[0].sentence}"
+        yield shortened(f"the base fails too: {cause_first(causes[0].sentence, causes[0].results)}", LONGEST)
     elif causes:
         yield f"the base fails too, in {len(causes)} ways: {listed(map(topic_of, causes), _WIDTH)}"
     if left := left_to_night(example):
