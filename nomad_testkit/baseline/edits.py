@@ -23,6 +23,11 @@ class Edit(NamedTuple):
     old: str
     new: str
 
+    @property
+    def is_comment(self) -> bool:
+        """Whether it only changes a comment. A line that is commented out is more than that."""
+        return all(text.startswith("# ") for text in (self.old, self.new) if text)
+
     def __str__(self) -> str:
         if self.old == self.new:
             return f"a hidden value in `{self.old}` changed"

@@ -115,8 +115,9 @@ def attributes_of(one: ChangedFact) -> list[str]:
 
 
 def with_edits(one: ChangedFact, edits: Sequence[Edit]) -> str:
-    """Tell some of the edits of a file or list."""
-    return f"{subject_of(one)}: {'; '.join([*attributes_of(one), *map(str, edits)])}"
+    """Tell some of the edits of a file or list. Comments come last, since the screen may have no room for all."""
+    ordered = sorted(edits, key=lambda edit: edit.is_comment)
+    return f"{subject_of(one)}: {'; '.join([*attributes_of(one), *map(str, ordered)])}"
 
 
 def with_places(sentence: str, places: Sequence[str]) -> str:

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import Closing, Culprit, Objection, Remark, listed, of_example
-from nomad_testkit.words import cut_end
 
 _LINES = 15
 _LINES_OF_FAILURES = 10
@@ -47,7 +46,7 @@ def screen_lines(closing: Closing) -> list[str]:
 
 def _change_lines(changes: Sequence[Remark]) -> list[str]:
     shown = changes if len(changes) <= _MOST_CHANGES else changes[: _MOST_CHANGES - 1]
-    lines = [cut_end(str(one), LONGEST) for one in shown]
+    lines = [_first_clauses(str(one), LONGEST) for one in shown]
     if rest := len(changes) - len(shown):
         lines.append(f"changed: {rest} more, which the report has")
     return lines
@@ -112,10 +111,10 @@ def _shared(sections: Mapping[str, Sequence[Remark]], lines: int) -> dict[str, i
     return room
 
 
-def _first_clauses(line: str) -> str:
+def _first_clauses(line: str, width: int = _WIDTH) -> str:
     """Shorten a remark by whole clauses, if it has several."""
-    clauses = line[:_WIDTH].rpartition("; ")[0]
-    return f"{clauses}; ..." if len(line) > _WIDTH and len(clauses) > _WIDTH // 2 else shortened(line, LONGEST)
+    clauses = line[: width - len("...")].rpartition("; ")[0]
+    return f"{clauses}; ..." if len(line) > width and len(clauses) > width // 2 else shortened(line, LONGEST)
 
 
 def _remark_lines(label: str, remarks: Sequence[Remark], room: int) -> list[str]:

@@ -13,14 +13,15 @@ from nomad_testkit.bundled_suites import JOBS_TEST
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.objections import noun_of, objections
-from nomad_testkit.nightly.output.review_lines import change_lines, example_lines, inherited_failures
+from nomad_testkit.nightly.output.review_lines import change_lines, example_lines, inherited_failures, without_effect
 from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
+from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import Closing, Objection, Remark, listed, of_example
 from nomad_testkit.report.words import short
 from nomad_testkit.words import counted
 
 _WIDTH_OF_TOPICS = 50
-_LINES_OF_PACKER = 8
+_LINES_OF_PACKER, _LONGEST_OF_PACKER = 8, 210
 """Its log has all."""
 
 
@@ -56,7 +57,10 @@ def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str,
         step = summary.first.steps[-1]
         if night.is_interrupted:
             return f"interrupted in the step {step.name}", "nothing may ship", ""
-        return f"failed in the step {step.name}", step.headline, ""
+        reason = step.headline
+        if step.artifacts:  # Packer's own lines follow
+            reason = shortened(reason.replace(f"{Path.cwd()}/", ""), _LONGEST_OF_PACKER)
+        return f"failed in the step {step.name}", reason, ""
     if not night.passed:
         return "failed", _why_failed(failures), "do not merge it yet" if night.review else "it must not ship"
     reason = _why_passed(summary.examples) + _without_jobs(summary)
@@ -116,6 +120,7 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
             yield of_example(example.name, f"not judged: what follows the known failure in {which}")
     if night.review:
         yield from change_lines(night.review)
+        yield from without_effect(night)
     if summary.table:
         every = zip(summary.table, night.examples, strict=True)
         outcomes = [f"{row.name} {'unchanged' if run.is_untouched else row.outcome}" for row, run in every]
@@ -182,7 +187,11 @@ def _error_lines(summary: Summary, said: Sequence[str]) -> list[str]:
     step = summary.first.steps[-1]
     lines = step.message.splitlines()
     lines = [line for line in lines if not any(" ".join(line.split()).lstrip("│|- ") in text for text in said)]
-    return lines[-_LINES_OF_PACKER:] if step.artifacts else lines
+    if not step.artifacts:
+        return lines
+    # Packer prints an error for the step, for the build, and in its summary.
+    once = {line.partition(": ")[2] or line: line for line in lines if line != step.headline}
+    return list(once.values())[-_LINES_OF_PACKER:]
 
 
 def _of_all(summary: Summary, of_one: Callable[[ExampleSummary], Iterable[Remark]]) -> list[Remark]:

@@ -8,7 +8,7 @@ from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import CONFIG, CONFIGURATION, JOB_SPECS, ROLE, UNITS, kind_of
 from nomad_testkit.baseline.sources.agents import VERSION
 from nomad_testkit.baseline.views.cloud import EGRESS, INGRESS
-from nomad_testkit.baseline.views.resources import RESOURCE, VERSIONS
+from nomad_testkit.baseline.views.resources import OUTPUTS, RESOURCE, VERSIONS
 from nomad_testkit.nightly.differences import IMAGE_FILES, PACKAGES
 
 
@@ -34,6 +34,7 @@ _BY_SECTION = {
     VERSIONS: Origin.OTHER_VERSION,
     UNITS: Origin.UNIT,
     IMAGE_FILES: Origin.FILE,
+    OUTPUTS: Origin.EFFECT,
 }
 
 

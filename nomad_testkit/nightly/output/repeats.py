@@ -14,7 +14,7 @@ from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.edits import Edit, values_in
 from nomad_testkit.baseline.record import LIMITS, METRICS, NODE, UNIT, UNITS, WARNINGS
 from nomad_testkit.baseline.sentences import attributes_of, edits_in_file, edits_of, values_of, with_edits
-from nomad_testkit.baseline.views.resources import type_of
+from nomad_testkit.baseline.views.resources import OUTPUTS, type_of
 from nomad_testkit.nightly.output.origins import Origin, origin_of
 from nomad_testkit.redaction.words import words
 
@@ -45,10 +45,12 @@ def without_repeats(changes: Sequence[Difference], losses: Sequence[Difference])
 
 
 def _things_of(one: Difference) -> set[str]:
-    """Return the agents, units and files whose further effects a change explains."""
+    """Return the agents, outputs, units and files whose further effects a change explains."""
     origin = origin_of(one)
     if origin == Origin.AGENT_VERSION:
         return {one.section.partition(" ")[2]}
+    if origin == Origin.INTERFACE:
+        return {one.key}
     if origin == Origin.FILE or one.section == UNITS or one.is_loss:
         return _units_and_paths(f"{one.key} {one.new}" if one.section == UNITS else one.key)
     return set()
@@ -66,6 +68,8 @@ def _is_part_of(one: Difference, things: set[str]) -> bool:
         return False
     if kind in (METRICS, WARNINGS) and whose in things:
         return True
+    if kind == OUTPUTS:
+        return f"the output {one.key.rpartition('.')[2]}" in things
     if kind == NODE:
         return any(one.key.startswith((f"attr.{agent}.", "attr.plugins.")) for agent in things.intersection(_AGENTS))
     if kind in (LIMITS, UNIT) and f"{whose}.service" in things:
@@ -95,7 +99,8 @@ def _content_of(one: Difference) -> list[Edit]:
         return [Edit(found[1], found[2], found[3]) for found in attributes if found]
     if one.detail:
         return [Edit("", "", one.detail)]
-    return [Edit("", *values_of(one))]
+    old, new = values_of(one)
+    return [Edit("", "" if one.old is None else old, "" if one.new is None else new)]
 
 
 def _untold_edits(one: Difference, edits: Sequence[Edit], others: Sequence[Difference]) -> list[Edit]:
@@ -103,7 +108,7 @@ def _untold_edits(one: Difference, edits: Sequence[Edit], others: Sequence[Diffe
     if len(left) == len(edits):
         return left
     # The blocks and comments around what is told add nothing.
-    return [edit for edit in left if values_in(edit.new or edit.old) and not (edit.new or edit.old).startswith("#")]
+    return [edit for edit in left if values_in(edit.new or edit.old) and not edit.is_comment]
 
 
 def _is_told(one: Difference, edit: Edit, others: Sequence[Difference]) -> bool:

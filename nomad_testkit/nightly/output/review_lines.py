@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from nomad_testkit.baseline.host_news import LEFT
-from nomad_testkit.nightly.night import ExampleRun, Review
+from nomad_testkit.nightly.night import ExampleRun, Night, Review
 from nomad_testkit.nightly.output.cause_first import cause_first
 from nomad_testkit.nightly.output.objections import grouped, topic_of
 from nomad_testkit.nightly.verdict import left_suites
@@ -44,6 +44,18 @@ def change_lines(review: Review) -> list[str]:
         lines.insert(0, f"called for a build: {listed(reasons, _WIDTH)}")
     lines += [f"the branch accepts: {'; '.join(subjects)} ({reason})" for reason, subjects in by_reason.items()]
     return [redact(line) for line in (*lines, *(f"the branch waives: {line}" for line in review.change.added_waivers))]
+
+
+def without_effect(night: Night) -> Iterator[str]:
+    """Yield a line if a green review's Terraform has changed nothing, as in code that a variable turns off."""
+    runs = night.touched
+    if not (night.review and night.passed and runs):
+        return
+    was_compared = all(run.start.baseline.file and run.places.baseline.exists() for run in runs)
+    has_effect = any(result.differences for run in runs for result in run.judged[1].results)
+    files = [name for name in night.review.change.files if name.endswith((".tf", ".tofu"))]
+    if files and was_compared and not has_effect:
+        yield redact(f"no effect: a fresh deployment with these variables shows no change from {listed(files, _WIDTH)}")
 
 
 def inherited_failures(example: ExampleRun) -> list[Result]:

@@ -107,6 +107,12 @@ def screen(*options):
     return call("review", "--target", "aws", *options).stdout
 
 
+@pytest.mark.parametrize(("added", "is_said"), [("locals { a = 1 }", True), ('output "a" { value = 1 }', False)])
+def test_an_edit_without_effect_is_named(added, is_said):
+    save({"infra/main.tf": f"{MAIN}{added}\n"})
+    assert ("shows no change from infra/main.tf" in screen()) == is_said
+
+
 def test_the_base_is_tested_once_and_shares_its_ami(nights, sessions):
     commit_all(Path(), then_branch="change")
     save({"infra/boot.sh": "second"})

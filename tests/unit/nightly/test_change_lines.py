@@ -77,6 +77,10 @@ EDITS = {
         seen("limits nomad", "limit of open files", 4096, 8192),
         seen("task exec", "limit of open files", 4096, 8192),
     ],
+    "/opt/run-consul: added `TimeoutSec=300s`": [
+        file("/opt/run-consul", True, True, "+ TimeoutSec=300s"),
+        seen("unit consul", "TimeoutSec", None, "300s"),
+    ],
     "clients, servers: instance_type t3.small -> t3.large": [
         *(resource(TEMPLATE.format(group), "instance_type", "t3.small", "t3.large") for group in GROUPS),
         seen("node", "attr.platform.aws.instance-type", "t3.small", "t3.large"),
@@ -86,6 +90,10 @@ EDITS = {
         seen("balancers", "health check of port 80", "HTTP:80/, failing after 10 s", "HTTP:80/up, failing after 10 s"),
     ],
     "the default of the variable retries 4096 -> 8192": [default("retries", "4096", "8192")],
+    "the output arn of the module group is new": [
+        seen("interface of the module group", "the output arn", None, True, CONFIGURATION),
+        seen("outputs", "module.clients.arn", None, "set", CONFIGURATION),
+    ],
 }
 
 
