@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from dataclasses import replace
 
 from nomad_testkit.cluster.cluster import Cluster
@@ -11,7 +12,7 @@ from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import Lacking
 from nomad_testkit.faults.instances import suspend
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.faults.scaling import Json, members, restore_size, scaling_group, update
+from nomad_testkit.faults.scaling import Json, await_termination, members, restore_size, scale_in, scaling_group, update
 from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.operations.rollout.new_hosts import await_new_hosts
 from nomad_testkit.operations.rollout.rolling import INTERFERING
@@ -19,7 +20,7 @@ from nomad_testkit.results.result import Result
 from nomad_testkit.scenarios.reboot.coming_back import not_tried
 from nomad_testkit.scenarios.rollout.next_hosts import failure
 from nomad_testkit.targets.aws.capacity import require_unweighted
-from nomad_testkit.targets.aws.errors import probe_aws
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
 from nomad_testkit.targets.aws.scaling_groups import can_launch, launch_settings, scaling_groups
 from nomad_testkit.targets.base import as_target, group_of
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -85,17 +86,25 @@ def _launch(cluster: Cluster, group: Json, *, must_join: bool) -> None:
         if must_join:
             await_new_hosts(cluster, name, known, 1, drivers=(), within=WITHIN)
         else:
-            _await_member(cluster, group)
+            _discard(cluster, name, _await_member(cluster, group))
 
 
-def _await_member(cluster: Cluster, group: Json) -> None:
-    """Wait until a group has a new member. AWS repeats a failed launch, such as in another zone."""
+def _discard(cluster: Cluster, group: str, instance_id: str) -> None:
+    """Cut the power of a host that is still booting: its shutdown may wait for cloud-init for minutes."""
+    scale_in(cluster, instance_id)
+    with suppress(*AWS_ERRORS):  # with termination protection, only its group can terminate it
+        as_target(cluster.target).client("ec2").terminate_instances(InstanceIds=[instance_id], SkipOsShutdown=True)
+    await_termination(cluster, group, [instance_id])
+
+
+def _await_member(cluster: Cluster, group: Json) -> str:
+    """Wait for the id of a group's new member. AWS repeats a failed launch, such as in another zone."""
     name, deadline = group_of(group), Deadline.after(WITHIN)
     failures = LaunchFailures(as_target(cluster.target).client, cluster.run_id, deadline.clock)
 
-    def probe() -> Ok[None] | Pending:
-        if members(scaling_group(cluster, group["AutoScalingGroupName"])).keys() - members(group).keys():
-            return Ok(None)
+    def probe() -> Ok[str] | Pending:
+        if new := members(scaling_group(cluster, group["AutoScalingGroupName"])).keys() - members(group).keys():
+            return Ok(min(new))
         return Pending(f"none is launched{failures.why([name])}")
 
-    wait_until(f"a new host of {name}", lambda: probe_aws(probe), deadline=deadline, interval=0.5)
+    return wait_until(f"a new host of {name}", lambda: probe_aws(probe), deadline=deadline, interval=0.5)
