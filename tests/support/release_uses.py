@@ -28,7 +28,8 @@ def uses() -> Cases:
     source = LaunchSource("a", stuck_on="1", ignored={"aws_launch_template.a": {"image_id"}})
     yield "the next host", judge_next_hosts({"clients": NextHost(source)}, {})
     yield "the next boot", next_boot.failures({"clients-0": [Change("a.service", "--level", "changes")]})
-    yield "a limit", [limits._failure(limits.LIMITS[0], [("web", "5m", "30s")])]
+    (cut,) = limits.cuts_of({"Tasks": [{"KillTimeout": 300 * 10**9}]}, {"Client": {"MaxKillTimeout": "30s"}})
+    yield "a limit", [limits.failure_of([f"job web {cut}"])]
 
     lost = lost_services({"job api": {REGISTERS: ["api|Consul|"]}}, {"job proxy": {LOOKS_UP: ["api|Consul|"]}})
     yield "a service", [Difference(JOB_SPECS, SERVICES, **one._asdict()).result() for one in lost]

@@ -38,11 +38,13 @@ def exceeded_limits(cluster: Cluster, rows: Sequence[Row]) -> list[Result]:
                 found.update(f"job {row.submission.name} {cut}" for cut in _of_job(cluster, row.watched))
         except (AgentApiError, HostError, NeedsAccess) as error:
             row.notes.append(f"the max_kill_timeout of its clients was not checked: {headline(error)}")
-    if not found:
-        return []
-    cuts = sorted(found)
+    return [failure_of(sorted(found))] if found else []
+
+
+def failure_of(cuts: Sequence[str]) -> Result:
+    """Return the failure for some jobs, each with how its timeout is cut."""
     cause = f"the clients' max_kill_timeout cuts the kill_timeout of {short_list(cuts, 2)}"
-    return [Result(DEFECT, OVER_LIMIT, FAILED, cause, _REMEDY, tuple(cuts), "\n".join(cuts[2:]))]
+    return Result(DEFECT, OVER_LIMIT, FAILED, cause, _REMEDY, tuple(cuts), "\n".join(cuts[2:]))
 
 
 def cuts_of(group: Json, config: Json) -> list[str]:
