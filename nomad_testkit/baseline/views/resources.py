@@ -25,7 +25,7 @@ def compare_resources(old: Mapping[str, Facts], new: Mapping[str, Facts]) -> Ite
     """Yield each difference with its section."""
     moves = _moves(old, new)
     for before, now in moves.items():
-        sentence = f"{_address(before)} moved to {_address(now)}"
+        sentence = f"{_address(before)} is now declared as {_address(now)}"
         yield now, Delta(MOVED, _address(before), _address(now), sentence=sentence)
     old = {moves.get(section, section): _with_moves(facts, moves) for section, facts in old.items()}
     for section in sorted({*old, *new}):

@@ -18,7 +18,8 @@ _OF_HOSTS = re.compile(
     rf"{RESOURCE} (?P<address>(?P<modules>.*?)"
     r"(?P<type>aws_(launch_template|launch_configuration|autoscaling_group|instance))\.(?P<name>.+))"
 )
-_MOST_PACKAGES = 4
+_MOST_PACKAGES, _MOST_MOVES = 4, 2
+"""More share one line, as after a dist-upgrade or the renaming of a module."""
 
 
 def change_lines(changes: Sequence[Difference], losses: Sequence[Difference], groups: Collection[str]) -> Iterator[str]:
@@ -30,6 +31,9 @@ def change_lines(changes: Sequence[Difference], losses: Sequence[Difference], gr
         if len(texts := list(dict.fromkeys(map(_of_package, packages)))) > _MOST_PACKAGES:
             yield f"{len(texts)} packages: {short_list(texts, _MOST_PACKAGES)}"
             own = [one for one in own if one.section != PACKAGES]
+        if len(moves := [one for one in own if one.key == MOVED]) > _MOST_MOVES:
+            yield f"{len(moves)} resources have new addresses, such as {moves[0].new}"
+            own = [one for one in own if one.key != MOVED]
         for sentence, places, _ in statements(own):
             hosts = hosts_among(places)
             is_everywhere = origin == Origin.AGENT_VERSION and set(hosts) == set(groups)

@@ -23,6 +23,7 @@ from nomad_testkit.words import counted
 _WIDTH_OF_TOPICS = 50
 _LINES_OF_PACKER, _LONGEST_OF_PACKER = 8, 210
 """Its log has all."""
+_PREAMBLE_OF_PACKER = re.compile(r'Error: Failed to prepare build: "[^"]*" \d+ error\(s\) occurred: \* ')
 
 
 def closing_of(summary: Summary) -> Closing:
@@ -59,7 +60,8 @@ def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str,
             return f"interrupted in the step {step.name}", "nothing may ship", ""
         reason = step.headline
         if step.artifacts:  # Packer's own lines follow
-            reason = shortened(reason.replace(f"{Path.cwd()}/", ""), _LONGEST_OF_PACKER)
+            reason = _PREAMBLE_OF_PACKER.sub("", reason).replace(f"{Path.cwd()}/", "")
+            reason = shortened(reason, _LONGEST_OF_PACKER)
         return f"failed in the step {step.name}", reason, ""
     if not night.passed:
         return "failed", _why_failed(failures), "do not merge it yet" if night.review else "it must not ship"
@@ -186,11 +188,12 @@ def _error_lines(summary: Summary, said: Sequence[str]) -> list[str]:
         return []
     step = summary.first.steps[-1]
     lines = step.message.splitlines()
+    said = [*said, step.headline]
     lines = [line for line in lines if not any(" ".join(line.split()).lstrip("│|- ") in text for text in said)]
     if not step.artifacts:
         return lines
     # Packer prints an error for the step, for the build, and in its summary.
-    once = {line.partition(": ")[2] or line: line for line in lines if line != step.headline}
+    once = {line.partition(": ")[2] or line: line for line in lines}
     return list(once.values())[-_LINES_OF_PACKER:]
 
 

@@ -176,8 +176,8 @@ def test_the_error_has_each_loss_as_a_line_and_a_cause() -> None:
         require_no_loss(compare(old, record({"node": {"node_class": ""}})).losses, "the baseline")
     assert str(caught.value).splitlines()[:2] == [
         (
-            "lost since the baseline: nomad no longer publishes the metric a (likewise b, c and 1 more) "
-            "on clients (and 1 more)"
+            "lost since the baseline: nomad no longer publishes the metric a on clients "
+            "(likewise b, c and 1 more) (and 1 more)"
         ),
         "- the node's node_class changed from web to empty on clients",
     ]

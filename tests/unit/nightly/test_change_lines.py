@@ -81,6 +81,9 @@ EDITS = {
         file("/opt/run-consul", True, True, "+ TimeoutSec=300s"),
         seen("unit consul", "TimeoutSec", None, "300s"),
     ],
+    "3 resources have new addresses, such as aws_eip.a[0]": [
+        resource(f"aws_eip.{name}[0]", "its address", f"aws_eip.{name}", f"aws_eip.{name}[0]") for name in "abc"
+    ],
     "clients, servers: instance_type t3.small -> t3.large": [
         *(resource(TEMPLATE.format(group), "instance_type", "t3.small", "t3.large") for group in GROUPS),
         seen("node", "attr.platform.aws.instance-type", "t3.small", "t3.large"),
