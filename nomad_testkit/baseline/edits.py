@@ -11,6 +11,8 @@ _TERM = re.compile(r"""(?:<[^<>]+>|[^\s"'{}\[\],=:])(?:<[^<>]+>|[^\s"'{}\[\],=])
 """A name or a value, without the punctuation around it."""
 _AFTER_A_NAME = re.compile(r"""["']? *(=|:|(?<!\$)\{)""")
 _CHECKSUM = re.compile(r" \(checksum \w+\)")
+_LABEL = re.compile(r"\{(?:[^{]* )?(?:key|name|device_name|description)=([^={}<]+?)(?: \w+=|\})")
+"""What tells a block from the others of its list."""
 _MOST_PAIRED = 40
 """With more lines the text was rewritten, and similar lines are a coincidence."""
 _SHORT_LINE = 50
@@ -67,6 +69,7 @@ def _partners(removed: Sequence[str], added: Sequence[str]) -> dict[int, int]:
         (one, other): SequenceMatcher(None, _TERM.findall(old), _TERM.findall(new)).ratio()
         for one, old in enumerate(removed)
         for other, new in enumerate(added)
+        if _label_of(old) == _label_of(new) or len(removed) == len(added) == 1
     }
     partners: dict[int, int] = {}
     for (one, other), ratio in sorted(similarity.items(), key=lambda item: -item[1]):
@@ -80,7 +83,15 @@ def _within(old: str, new: str) -> list[Edit]:
     # A word of a command says little without the rest of it.
     if not edits or (max(len(old), len(new)) <= _SHORT_LINE and not all(one.name for one in edits)):
         return [Edit("", old, new)]
+    if any(re.match(r"[^{]*\}.*\{", text) for one in edits for text in (one.old, one.new)):  # it spans two blocks
+        return [Edit("", old, new)]
+    if (label := _label_of(old)) and label == _label_of(new):
+        return [one._replace(name=f"{label}: {one.name}" if one.name else label) for one in edits]
     return edits
+
+
+def _label_of(line: str) -> str:
+    return found[1] if (found := _LABEL.match(line)) else ""
 
 
 def _of_terms(old: Sequence[re.Match[str]], new: Sequence[re.Match[str]]) -> Iterator[Edit]:

@@ -48,7 +48,7 @@ class JobChanges:
             job: id_of(JOB, name) for job, facts in (self.old or {}).items() if (name := names.get(origin_of(facts)))
         }
         expected = [one for one in earlier if not (one.kind == JOB and one.subject in deleted)]
-        return [replace(one, follows=(id,)) if (id := ids.get(section_of(one.subject))) else one for one in expected]
+        return [replace(one, follows=(own,)) if (own := ids.get(section_of(one.subject))) else one for one in expected]
 
     def with_removals(self, results: Sequence[Result], deleted: Collection[str]) -> list[Result]:
         """List each deleted job. The pages, ports and resource of a deleted or new job are no further changes."""

@@ -88,6 +88,9 @@ EDITS = {
         *(resource(TEMPLATE.format(group), "instance_type", "t3.small", "t3.large") for group in GROUPS),
         seen("node", "attr.platform.aws.instance-type", "t3.small", "t3.large"),
     ],
+    "web: tag: Stop: propagate false -> true": [
+        resource("aws_autoscaling_group.web", "tag", ["{key=Stop propagate=false}"], ["{key=Stop propagate=true}"]),
+    ],
     "aws_elb.web: health_check: target HTTP:80/ -> HTTP:80/up": [
         resource("aws_elb.web", "health_check", ["{interval=5 target=HTTP:80/}"], ["{interval=5 target=HTTP:80/up}"]),
         seen("balancers", "health check of port 80", "HTTP:80/, failing after 10 s", "HTTP:80/up, failing after 10 s"),
