@@ -161,7 +161,7 @@ def _sources() -> str:
 
 _witness = pytest.StashKey[Witness]()
 _began = pytest.StashKey[float]()
-_findings = pytest.StashKey[list[Finding]]()
+FINDINGS = pytest.StashKey[list[Finding]]()
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
@@ -183,14 +183,14 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     witness.__exit__()
     settings = Path(config.rootpath, "nomad-artifacts")
     paths = [*artifacts(basetemp(config)), *artifacts(settings, since=config.stash[_began])]
-    config.stash[_findings] = scan(dict.fromkeys(paths), witness.values)
-    if config.stash[_findings]:
+    config.stash[FINDINGS] = scan(dict.fromkeys(paths), witness.values)
+    if config.stash[FINDINGS]:
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Show the file and line of each secret."""
-    found = terminalreporter.config.stash.get(_findings, [])
+    found = terminalreporter.config.stash.get(FINDINGS, [])
     if found:
         terminalreporter.section("secrets in artifacts", red=True, bold=True)
         for one in found[:50]:

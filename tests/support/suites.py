@@ -19,6 +19,8 @@ from pathlib import Path
 from typing import NoReturn
 
 HERE = Path(__file__).parent
+OUTCOMES = HERE.parents[1] / ".tox/outcomes"
+"""What the third tier remembers; outside the environments, which tox may make anew."""
 AT_ONCE = 2
 """With three, the agents starve on two processors."""
 
@@ -70,6 +72,8 @@ class Suite:
         command = shlex.split(self.command)
         if tier and len(self.tiers) > 1:
             command += [f"--tier={tier}", *(f"--main={part}" for part in self.main)]
+        if tier == "extensive":
+            command += ["-p", "passed_tests", f"--outcomes={OUTCOMES / self.name}.jsonl"]
         # Suites do not see each other's runs: tests list all that there are.
         os.environ["NOMAD_TESTKIT_STATE"] = str(Path(sys.prefix, "state", self.name))
         limited = [sys.executable, str(HERE / "time_limit.py"), str(60 * self.minutes)]

@@ -57,7 +57,7 @@ def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str
     command = [sys.executable, f"{tmp_path}/support/suites.py", "--tier", "extensive", "--", "-q"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (done.returncode, re.findall(r"==> (\w+)", done.stdout)) == (status, ["one", "alone"])
-    assert "--tier=extensive -q" in done.stdout
+    assert re.search(r"--tier=extensive -p passed_tests --outcomes=\S+/alone.jsonl -q", done.stdout)
 
 
 @pytest.mark.parametrize(("options", "topology"), [((), "colocated"), (("-m", "separate"), "separate")])
