@@ -13,7 +13,9 @@ from nomad_testkit.cli.group import answer, fail_if, json_option, main, say, wit
 from nomad_testkit.cli.options import repository_files, settings_of, settings_options
 from nomad_testkit.errors import FOUND, LATER, MISSING, PreflightError, Requirement
 from nomad_testkit.files.disk_space import writable_folder
+from nomad_testkit.onboarding.bug_report import bug_report_facts
 from nomad_testkit.onboarding.project_needs import on_demand_in_use, project_needs
+from nomad_testkit.redaction import redact
 from nomad_testkit.settings import AGENTS, Settings
 from nomad_testkit.settings.ini_files import IniFiles
 from nomad_testkit.targets import requirements
@@ -31,6 +33,8 @@ def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: 
     The repository's settings decide what is required, such as Packer for nomad_template. If nothing is missing, the
     command boots one embedded host and runs a task on it, as a test of this machine.
 
+    Attach the output to a bug report. It describes the machine, and lists your settings without their values.
+
     The exit code is 1 if anything required is missing.
     """
     settings = settings_of(given, ini=(ini := repository_files()))
@@ -40,6 +44,8 @@ def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: 
         needs = findings(settings, ini)
     if not _missing(needs):
         needs = [need.prove() if need.prove else need for need in needs]
+    # The URL of a mirror or a proxy may have a password.
+    needs = [replace(need, where=redact(need.where), remedy=redact(need.remedy)) for need in needs]
     missing = _missing(needs)
     marks = {FOUND: "ok", LATER: "later", MISSING: "MISSING"}
     lines = []
@@ -48,9 +54,13 @@ def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: 
         lines.append(f"{mark:8} {need.what}" + (f": {need.where}" if need.where else ""))
         if need.remedy and need.state != FOUND:
             lines.append(f"{'':9}{with_own_options(need.remedy)}")
+    about = bug_report_facts(settings, ini)
+    if not quiet:
+        lines += ["", "for a bug report:", *(f"  {name}: {value}" for name, value in about.items())]
     fixes = "`nomad-testkit doctor --fix` installs what it can"
     lines += [*([""] if lines else []), f"{len(missing)} missing; {fixes}" if missing else "everything needed is there"]
-    answer({"ready": not missing, "findings": list(map(_described, needs))}, "\n".join(lines), as_json=as_json)
+    facts = {"ready": not missing, "findings": list(map(_described, needs)), "about": about}
+    answer(facts, "\n".join(lines), as_json=as_json)
     fail_if(bool(missing))
 
 

@@ -1,12 +1,14 @@
 """What `nomad-testkit doctor` tells, and what it puts right."""
 
 import json
+import platform
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 from command_line import call
 
-from nomad_testkit import programs, setup
+from nomad_testkit import __version__, programs, setup
 from nomad_testkit.cli import doctor
 from nomad_testkit.errors import LATER, Requirement
 from nomad_testkit.settings import Settings
@@ -31,6 +33,7 @@ def test_doctor_tells_what_is_missing_with_its_fix_and_fixes_it(monkeypatch: pyt
     assert call("doctor", "--quiet").stdout.startswith("MISSING  nft\n         apt-get install nftables\n\n1 missing")
     assert json.loads(call("doctor", "--json").stdout) == {
         "ready": False,
+        "about": ANY,
         "findings": [
             {"what": what, "state": state, "where": None, "fix": fix, "optional": what == "packer"}
             for what, state, fix in (
@@ -46,6 +49,18 @@ def test_doctor_tells_what_is_missing_with_its_fix_and_fixes_it(monkeypatch: pyt
     assert "everything needed is there" in result.stdout
     call("doctor", "--fix", "--optional")
     assert "packer" in there
+
+
+@pytest.mark.parametrize("options", [(), ("--json",)])
+def test_doctor_prints_what_a_bug_report_needs_and_no_secret(options, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NO_PROXY", "127.0.0.1")
+    monkeypatch.setenv("NOMAD_TESTKIT_RELEASES_URL", "http://mirror:swordfish@127.0.0.1:1")
+    Path("pytest.ini").write_text("[pytest]\nnomad_var = motto=swordfish\nnomad_consul_version = latest\n")
+    result = call("doctor", *options)
+    for fact in (__version__, platform.release(), "cgroups", "nomad_var", "NOMAD_TESTKIT_RELEASES_URL", "127.0.0.1:1"):
+        assert fact in result.stdout
+    assert "swordfish" not in result.stdout + result.stderr
 
 
 def test_doctor_proves_last_what_needs_everything_else(monkeypatch: pytest.MonkeyPatch) -> None:
