@@ -17,6 +17,7 @@ from nomad_testkit.deployment.lifecycle_events import deployment_events, ready_e
 from nomad_testkit.deployment.progress import show_boot
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.deployment.teardown import new_run
+from nomad_testkit.downloads.agents.age import report_age
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
@@ -32,6 +33,7 @@ from nomad_testkit.substitutions import collected, stand_ins_first
 from nomad_testkit.targets import prepare_image
 from nomad_testkit.targets.base import Target, is_real_account
 from nomad_testkit.targets.embedded.built_with import record_builds
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
@@ -74,9 +76,12 @@ def deployed(
         with collected() as substituted, events, interrupts_kept(), stand_ins_first():
             record_builds(settings.ami, *settings.amis.values())
             cluster = _deploy(kind(run, target), request, boot, hosts, target, on_unready)
-            record_builds(*sorted({host.instance.image_id for host in cluster.hosts}))
+            amis = {host.instance.image_id for host in cluster.hosts}
+            record_builds(*sorted(amis))
             simulated.state(run.run_id)
         store_substitutions(run.folder, substituted)
+        if isinstance(target, EmbeddedTarget) and target.default_amis & amis:
+            report_age(settings, progress)
         try:
             with ready_events(cluster):
                 yield cluster

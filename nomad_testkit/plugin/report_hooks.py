@@ -218,11 +218,13 @@ class Reporter:
             if (log := self._config.stash.get(_log, None)) is not None:
                 self.collector.add_events(_hidden(log.take()))
             if self.page is not None or self._collector is not None:
+                from nomad_testkit.downloads.agents.versions import never_run
                 from nomad_testkit.report.causes import last_lines
 
                 report = self._report(session)
                 if not is_night(self._config):  # whose verdict has them
                     self._causes = last_lines(report)
+                    self._said += never_run(cluster.versions for cluster in report.clusters)
                 self._write(report)
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)

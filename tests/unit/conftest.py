@@ -61,6 +61,7 @@ def fresh_machine(_required_programs: Path, tmp_path_factory: pytest.TempPathFac
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path_factory.mktemp("cache")))
         patch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path_factory.mktemp("state")))
+        patch.setenv("NOMAD_TESTKIT_RELEASES_URL", "http://127.0.0.1:1")  # refused, so no test reaches the real site
         patch.setenv("PATH", str(_required_programs))
         patch.setattr(programs, "_ELSEWHERE", ())
         yield

@@ -18,6 +18,7 @@ from nomad_testkit.amis.packer.pinned_agents import serve_pinned
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
 from nomad_testkit.amis.packer.substitutes import open_variables
 from nomad_testkit.downloads.agents import Agent, get_agents
+from nomad_testkit.downloads.agents.age import report_age
 from nomad_testkit.errors import MISSING, PreflightError
 from nomad_testkit.events import Progress
 from nomad_testkit.modules.bundle import host_scripts
@@ -70,6 +71,8 @@ class Prepared:
         if embedded and settings.cached_releases and not inputs.takes_agents:
             inputs = replace(inputs, served=serve_pinned(outline, inputs, settings, embedded.ec2, progress))
         agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
+        if inputs.takes_agents:
+            report_age(settings, progress)
         unnamed = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
         ansible = Ansible.of(outline, unnamed)
         if not is_guarded:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from nomad_testkit.downloads.agents.binary import Product, sha256_of
-from nomad_testkit.downloads.agents.versions import licence, newest
+from nomad_testkit.downloads.agents.versions import finals, licence, newest
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.retries import ATTEMPTS
 from nomad_testkit.downloads.sites import BUSY, mib, verify_signature
@@ -101,6 +101,16 @@ def newest_version(name: Product) -> str:
     except (ReleaseUnavailable, ValueError, KeyError, TypeError) as error:
         reason = error if isinstance(error, ReleaseUnavailable) else f"{url} is no list of releases: {error!r}"
         raise AgentSourceError(f"the newest version of {name} is unknown: {reason}; name a version") from error
+
+
+def versions_if_reachable(name: Product) -> list[str]:
+    """List the site's final versions, or none unless it responds at the first try and without delay."""
+    import requests
+
+    try:
+        return finals(requests.get(f"{site()}/{name}/index.json", timeout=_CONNECT_SECONDS).json()["versions"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return []
 
 
 def _require_signature(name: Product, url: str, sums: bytes) -> None:

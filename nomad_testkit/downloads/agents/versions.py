@@ -114,12 +114,30 @@ def is_newer(version: str, than: str) -> bool:
     return Version(version) > Version(than)
 
 
-def newest(versions: Iterable[str]) -> str:
-    """Return the newest final version; others, such as ``1.11.0-rc.1`` and ``1.11.0+ent``, do not count.
+def finals(versions: Iterable[str]) -> list[str]:
+    """List the versions that are neither previews nor other editions, as ``1.11.0-rc.1`` and ``1.11.0+ent`` are."""
+    return [version for version in versions if re.fullmatch(r"[0-9]+\.[0-9]+\.[0-9]+", version)]
 
-    Raises ValueError if there is none.
+
+def newest(versions: Iterable[str]) -> str:
+    """Return the newest final version. Raises ValueError if there is none."""
+    return max(finals(versions), key=Version)
+
+
+def never_run(running: Iterable[Mapping[str, Iterable[str]]]) -> list[str]:
+    """Return a note if some of the clusters' versions are not known.
+
+    >>> never_run([{"nomad": ["1.11.3", "2.0.5"], "consul": []}])
+    ['nomad_testkit itself has never been tested with Nomad 2.0.5']
     """
-    return max((version for version in versions if re.fullmatch(r"\d+\.\d+\.\d+", version)), key=Version)
+    unknown = dict.fromkeys(
+        f"{name.title()} {version}"
+        for versions in running
+        for name in KNOWN
+        for version in versions.get(name, ())
+        if version not in KNOWN[name]
+    )
+    return [f"nomad_testkit itself has never been tested with {' or '.join(unknown)}"] if unknown else []
 
 
 def upgrade_steps(name: AgentName, running: str, wanted: str) -> tuple[str, ...]:

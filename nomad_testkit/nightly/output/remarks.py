@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from nomad_testkit.baseline.record import SUITES, THE_AMI
+from nomad_testkit.downloads.agents.versions import never_run
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
 from nomad_testkit.nightly.output.changes import change_lines
@@ -108,6 +109,8 @@ def untested(example: ExampleSummary) -> Iterator[Remark]:
                 yield Remark("not compared", line, "a part of the comparison")
         yield from (Remark(NOT_TESTED, line, "tests that cannot run here") for line in news.excused_lines(verdict))
         yield from (Remark("note", line, "a part of the upgrade") for line in (*start.notes, *start.baseline.notes))
+    for line in never_run(cluster.versions for cluster in report.clusters):
+        yield Remark("note", line, "nomad_testkit with these agents")
     for line in report.substitutions:
         if not (example.stand_ins and stand_in_warnings([line])):
             title = "the real image" if stand_in_warnings([line]) else line.partition(": ")[0]

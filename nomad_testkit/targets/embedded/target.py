@@ -70,6 +70,8 @@ class EmbeddedTarget(OnEc2):
     ) -> None:
         self.ec2 = ec2
         self.own_image, self._ami = own_image, ami
+        self.default_amis = {own_image}
+        """Those of its AMIs whose agents have the versions of the settings."""
         self._own_layers, self._progress = tuple(own_layers), progress
         self._kept = False
         self.region = ec2.region
@@ -191,6 +193,7 @@ class EmbeddedTarget(OnEc2):
             )
         image = docker_image(Cache(), self.own_image, self._own_layers, region=self.region, progress=self._progress)
         self.ec2.add_image(image)
+        self.default_amis.add(image.image_id)
         return image.image_id
 
     def remedy_for(self, image_id: str) -> str:

@@ -154,6 +154,15 @@ def with_report(night: Night, **fields: Any) -> Night:
     return night
 
 
+@pytest.mark.parametrize(("version", "notes"), [("1.11.3", 0), ("2.0.5", 1)])
+def test_an_agent_that_was_never_run_gets_a_note(version, notes):
+    states = ({"versions": {"nomad": [version], "consul": []}},)
+    clusters = [ClusterRecord(name, "destroyed", 0, states=states) for name in ("nt-1", "nt-2")]
+    lines = closing_lines(with_report(night_with(), clusters=clusters))
+    assert lines[0].startswith("passed")
+    assert lines.count(f"note: nomad_testkit itself has never been tested with Nomad {version}") == notes
+
+
 def test_both_clusters_share_a_substitution() -> None:
     asked = ("ami-0000000a", "ami-0000000b")
     lines = [f"the image under test, {own}, stands in for {one}" for own in ("ami-1", "ami-2") for one in asked]
