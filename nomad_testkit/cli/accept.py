@@ -36,7 +36,7 @@ from nomad_testkit.settings.ini_files import IniFiles
 def accept(
     ids: tuple[str, ...], everything: bool, reason: str, until: datetime | None, verdict: Path | None, as_json: bool
 ) -> None:
-    """Add failures and losses of the last night to nomad-accepted/, one file for each; commit them with your change.
+    """Add the last failures and regressions to nomad-accepted/, one file for each; commit them with your change.
 
     A night prints each failure's ID. An acceptance covers that subject with the items that the night found, and nothing
     worse. A failed build, or a cluster that does not form, cannot be accepted.

@@ -53,7 +53,10 @@ NEEDS: Mapping[str, tuple[str, Callable[[Any], bool]]] = {
     "shell": ("SSH", _has_shell),
     "ec2": ("an EC2 API", _has_ec2),
     "scaling-group": ("an auto scaling group for each group of hosts", _has_scaling_group),
-    "example": ("a cluster deployed from an example", lambda cluster: getattr(cluster, "example", None) is not None),
+    "example": (
+        "a cluster deployed from Terraform or an example",
+        lambda cluster: getattr(cluster, "example", None) is not None,
+    ),
     "reapply": ("a configuration that can be applied again, as Terraform's can", _can_reapply),
     "dedicated": ("a cluster that nomad_testkit deployed", lambda cluster: not _is_shared(cluster)),
     "embedded": ("the embedded target", _is_embedded),

@@ -19,9 +19,9 @@ from nomad_testkit.settings.root_lines import RootLine
 def require_first_example(project: Project) -> None:
     """Raise UsageError unless the settings are those of a first example."""
     if project.row:  # it would release an AMI that only this example has tested
-        raise UsageError("--nomad-row: a night tests all examples; use it with pytest")
+        raise UsageError("--nomad-row: a night tests all configurations; use it with pytest")
     if project.settings.more_examples and not project.settings.example:
-        raise UsageError("found nomad_more_examples without a first example; name that in nomad_infrastructure")
+        raise UsageError("found nomad_more_examples without a first configuration; name that in nomad_infrastructure")
 
 
 def new_row(request: Request, project: Project, line: RootLine) -> ExampleRun:
@@ -40,9 +40,9 @@ def row_plan(project: Project, first: Plan, suites: Sequence[str], progress: Pro
     """Check a further example, which tests the AMIs of the first one's plan that it uses. Raise TestkitError."""
     settings = project.settings
     if project.overrides_example:
-        raise UsageError("a conftest.py chooses the example, so nomad_more_examples cannot; leave out one or the other")
+        raise UsageError("a conftest.py chooses the infrastructure, so nomad_more_examples cannot; use only one")
     if settings.from_example:
-        raise UsageError(f"{settings.source('from_example')} fits only the first example; use --from-infrastructure")
+        raise UsageError(f"{settings.source('from_example')} fits only nomad_infrastructure; use --from-infrastructure")
     recipes = dict(first.recipes)
     if len(recipes) > 1:
         matching = match_ami_set(chosen_example(settings, ""), settings, recipes)

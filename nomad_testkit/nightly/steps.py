@@ -101,7 +101,7 @@ def _preflight(night: Night, mode: Mode, screen: Screen) -> None:
 
 def _test(night: Night, example: ExampleRun, mode: Mode, screen: Screen) -> None:
     if example is not night.first:
-        screen.step("example", f"testing the example {example.name}")
+        screen.step("example", f"testing the configuration {example.name}")
         with example.step("build"):
             example.candidate = row_candidate(example, night.first.candidate, mode.store)
     with example.step("baseline"):

@@ -106,7 +106,7 @@ def why_no_rollout(example: ExampleRun) -> str:
     if start.origin == "base" and not start.exists:
         return "the base has nothing else to start from"
     if project.row and not start.exists:
-        return "no earlier night has passed with this example"
+        return "no earlier night has passed with this configuration"
     if example.request.expect_last_good and not start.exists:
         return f"earlier nights of {project.name!r} have passed, but what they kept is lost, as with an evicted cache"
     if not start.exists:

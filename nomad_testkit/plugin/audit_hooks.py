@@ -180,4 +180,4 @@ def _image_failure(findings: Sequence[Finding], config: pytest.Config) -> str:
             lines += [f"  {f'in {template.name}, ' if template else ''}{place}:", f"    {line}"]
     place, pasted = ini.additions(WAIVERS, waiver_lines(findings))
     once = "" if ini.get(WAIVERS)[0] else " (the key only once)"  # other failures print it too
-    return "\n".join([*lines, f"or, to accept it, {place}{once}:", *pasted])
+    return "\n".join([*lines, f"or, to waive it, {place}{once}:", *pasted])

@@ -62,7 +62,7 @@ class Accepted:
 
 
 EVERY_LOSS = Accepted(None, None, "--accept-losses")
-EVERY_LOSS_WARNING = "--accept-losses also accepts unintended losses; `nomad-testkit accept` accepts one at a time"
+EVERY_LOSS_WARNING = "--accept-losses also accepts unintended regressions; prefer `nomad-testkit accept`"
 
 
 def inherited(failures: Mapping[str, Sequence[str]]) -> list[Accepted]:

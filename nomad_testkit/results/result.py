@@ -30,7 +30,7 @@ ONCE = "once"
 
 OF_THE_PLAN = "upgrade plan"
 """Begins the subject of each failure that a plan alone shows."""
-LOSS_REMEDY = "Restore it, or accept the loss if it is intended."
+LOSS_REMEDY = "Restore it, or accept the regression if it is intended."
 
 T = TypeVar("T")
 

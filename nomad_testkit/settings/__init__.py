@@ -395,7 +395,7 @@ class Settings:
         {}, read.NAMED_AMI, "NAME=AMI", "one of several AMIs that rollout tests start from; repeatable", repeatable=True
     )
     from_example: Path | None = setting_field(
-        None, read.folder, "FOLDER", "earlier version of the Terraform configuration, which rollout tests start from"
+        None, read.folder, "FOLDER", "earlier version of the Terraform configuration, which the upgrade starts from"
     )
     ami_for: Mapping[str, str] = setting_field(
         {},
@@ -408,7 +408,7 @@ class Settings:
         None, read.baseline, "FILE", "file with the recorded behaviour that the cluster is compared with"
     )
     accept_losses: bool = setting_field(
-        False, read.switch, None, "accept every loss, with a warning; `nomad-testkit accept` accepts one at a time"
+        False, read.switch, None, "accept every regression, with a warning; prefer `nomad-testkit accept`"
     )
     boot: bool = setting_field(
         False, read.switch, None, "let a night boot the AMI's kernel also without KVM, on an emulated processor"
@@ -451,7 +451,7 @@ class Settings:
         (),
         root_lines.REMOTE_STATE,
         "LINE",
-        f"root module that is applied first, and answers the terraform_remote_state of a name: "
+        f"lower root: a root module that is applied first, and whose outputs a terraform_remote_state reads: "
         f"{root_lines.FORMAT}; repeatable",
         repeatable=True,
         whole=True,
@@ -460,7 +460,7 @@ class Settings:
         (),
         root_lines.EXAMPLE,
         "LINE",
-        f"further infrastructure that a night tests with the same AMIs: {root_lines.FORMAT}; repeatable",
+        f"further configuration that a night tests with the same AMIs: {root_lines.FORMAT}; repeatable",
         repeatable=True,
         whole=True,
     )

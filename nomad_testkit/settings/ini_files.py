@@ -48,7 +48,7 @@ INI_ONLY = {
         ),
         Setting("builds", None, str, "BUILD", f"an AMI for each role; repeatable: {_BUILD}", repeatable=True),
         Setting(
-            "audit_waivers", None, str, "TEXT", f"accepted audit findings, one per line: {_WAIVER}", repeatable=True
+            "audit_waivers", None, str, "TEXT", f"waivers of audit rules, one per line: {_WAIVER}", repeatable=True
         ),
         Setting("review_ignore", None, str, "GLOB", "paths that a review ignores, one per line", repeatable=True),
     )

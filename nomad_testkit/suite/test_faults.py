@@ -67,7 +67,7 @@ def nomad_cluster(
     """A cluster for these tests alone, with as many clients as they need unless the user sets a number."""
     # The user's example is that of both topologies, and is tested once.
     if (nomad_example.roles.topology == "separate") != (nomad_topology == "separate"):
-        pytest.skip(f"needs a {nomad_topology} cluster; the same test runs on this example under the other topology")
+        pytest.skip(f"needs a {nomad_topology} cluster; the same test runs on this cluster under the other topology")
     with own_cluster(nomad_settings, nomad_example, nomad_target, clients=CLIENTS) as cluster:
         yield cluster
 

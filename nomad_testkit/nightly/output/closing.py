@@ -126,7 +126,7 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
     if summary.table:
         every = zip(summary.table, night.examples, strict=True)
         outcomes = [f"{row.name} {'unchanged' if run.is_untouched else row.outcome}" for row, run in every]
-        yield f"examples: {', '.join(outcomes)}"
+        yield f"configurations: {', '.join(outcomes)}"
 
 
 def _failures(summary: Summary) -> list[Objection]:

@@ -51,7 +51,7 @@ def by_view(differences: Iterable[Difference]) -> dict[str, list[Difference]]:
 def excused_lines(verdict: Verdict) -> list[str]:
     """Describe what only this machine could not judge."""
     return [
-        f"{count} of the last good night's tests cannot run here, which is no loss: {excuse}"
+        f"{count} of the last good night's tests cannot run here, which is no regression: {excuse}"
         for excuse, count in Counter(one.excuse for one in verdict.excused).items()
     ]
 

@@ -137,7 +137,7 @@ class ReviewMode(Mode):
         if version is None:
             return self._untested_base(example)
         if example.name not in version.examples:
-            return Revision(origin="base", baseline=Baseline(why_missing="the base does not have this example"))
+            return Revision(origin="base", baseline=Baseline(why_missing="the base does not have this configuration"))
         findings, amis = version.examples[example.name], candidate.counterparts(version.amis)
         has_same_amis = amis == candidate.amis
         example.inherited = findings.failures
@@ -180,7 +180,7 @@ class ReviewMode(Mode):
                     self._validate(example)  # an invalid configuration is bad input, as in a night
             # That session has today's settings, so they have to be the base's.
             elif _may_repeat_rollout(example) and self._review.change.has_same_tests:
-                self.screen.step("base", "rolling it out over itself, to see whether that fails too")
+                self.screen.step("base", "repeating the rollout on it, to see whether the branch is the cause")
                 tests = roll_start(example, self.screen).require_verdict().tests
                 known = example.inherited = dict(example.inherited)
                 for one in judge((), results_of(tests), (), (), utc_today()).failures:

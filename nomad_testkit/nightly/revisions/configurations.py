@@ -116,7 +116,7 @@ class Configurations:
                     raise TestkitError(f"{name} is missing: {why}")
                 shutil.copyfile(top / name, path)
                 written.decrypted.append(path)
-                notes.append(f"the rollout has today's {name} on both sides: {why}")
+                notes.append(f"the upgrade has today's {name} on both sides: {why}")
             if not ((copy / inputs.directory).is_dir() and source_files(copy / inputs.directory)):
                 raise TestkitError(f"it has no configuration in {inputs.directory}")
             if written.decrypted:

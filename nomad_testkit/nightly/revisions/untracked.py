@@ -100,7 +100,7 @@ def complete(withheld: Withheld, top: Path, copy: Path) -> list[str]:
         list_decrypted(copy, [copy / name for name in withheld.encrypted])
     changed = borrow({name: one for name, one in withheld.files.items() if name not in restored}, top, copy)
     kinds = {name: "encrypted" if name in withheld.encrypted else "untracked" for name in changed}
-    return [f"the {kind} {name} has changed; the rollout has today's on both sides" for name, kind in kinds.items()]
+    return [f"the {kind} {name} has changed; the upgrade has today's on both sides" for name, kind in kinds.items()]
 
 
 def _checksum(file: Path) -> str:

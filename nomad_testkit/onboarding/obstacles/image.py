@@ -62,7 +62,7 @@ def check_images(review: Review, builds: Sequence[tuple[ReadTemplate, Build]], s
     if _NO_AGENT in rules:
         remedies.append(Remedy("add a provisioner that installs an agent"))
     waivers = waiver_lines(Defect(rule, "").finding() for rule in rules)
-    remedies.append(review.setting(WAIVERS, *waivers, action="or, to accept the image as it is, {}"))
+    remedies.append(review.setting(WAIVERS, *waivers, action="or, to waive these rules, {}"))
     listed = "".join(f"\n- {rule}: {_FOUND[rule]}" for rule in rules)
     templates = " and of ".join(dict.fromkeys(review.path(template) for _, template in places))
     review.add("ami-suite", f"the AMI of {templates} will fail its tests, so no rollout will run:{listed}", *remedies)

@@ -144,7 +144,7 @@ def newer_tool(folder: Path, progress: Progress | None = None) -> Tool | None:
 
 def requirement(named: Path | None, folder: Path, progress: Progress, *, optional: bool) -> Requirement:
     """Report which program on this machine would apply a configuration, without downloading anything."""
-    what = "tofu or terraform (examples in Terraform)"
+    what = "tofu or terraform (Terraform configurations)"
     try:
         tool = tool_at_hand(named, folder)
     except PreflightError as error:

@@ -71,7 +71,7 @@ def estimate(launches: Sequence[LaunchRequest], price: Callable[[str, str], Pric
     factor = 1.0 if region == prices.REGION else prices.ELSEWHERE
     for launch in launches:
         if launch.spot_price:
-            rate: Price | None = Price(launch.spot_price, "the spot price that the example bids", at_most=True)
+            rate: Price | None = Price(launch.spot_price, "the spot price that the group bids", at_most=True)
         else:
             rate = price(launch.instance_type, launch.tenancy)
         what = f"{launch.count} x {launch.instance_type} ({launch.group})"

@@ -91,7 +91,7 @@ def test_doctor_looks_at_the_programs_and_the_cache(monkeypatch: pytest.MonkeyPa
 
 
 def test_doctor_looks_for_what_applies_terraforms_examples(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    what = "tofu or terraform (examples in Terraform)"
+    what = "tofu or terraform (Terraform configurations)"
 
     def look(named: Path | None = None) -> Requirement:
         return {one.what: one for one in doctor.findings(Settings(target="aws", terraform=named), IniFiles({}))}[what]

@@ -75,7 +75,7 @@ def test_printed_waivers_pass_and_are_shown(project: pytest.Pytester) -> None:
     red = night(project, None, units=["a.service"])
     red.assert_outcomes(failed=3)
     red.stdout.fnmatch_lines(["  in node.json, add to *builder:", '    "ssh_clear_authorized_keys": true,'])
-    printed = re.findall(r"(?m)^or, to accept it, add to nomad_audit_waivers in tox.ini:\n(.*)", red.stdout.str())
+    printed = re.findall(r"(?m)^or, to waive it, add to nomad_audit_waivers in tox.ini:\n(.*)", red.stdout.str())
     ini.write_text("\n".join([ini.read_text(), *dict.fromkeys(printed)]))  # in CI, the summary repeats them
 
     green = night(project, None, units=["a.service"])

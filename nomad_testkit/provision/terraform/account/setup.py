@@ -64,7 +64,7 @@ def with_setup(example: TerraformExample, context: Context, deadline: Deadline, 
     target, settings = context.target, context.settings
     if is_real_account(target):
         if settings.setup:
-            context.progress(f"{settings.setup} is not applied: on AWS, the example uses what the account has")
+            context.progress(f"{settings.setup} is not applied: on AWS, the configuration uses what the account has")
         return example
     if settings.setup or settings.remote_states:
         preflight(example, replace(settings, target="embedded", region=target.region))

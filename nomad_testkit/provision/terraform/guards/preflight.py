@@ -34,7 +34,7 @@ from nomad_testkit.words import cut_end, short_list
 
 _MOST_PLACES = 3
 _OF_EXAMPLE = "Expected a file with their values in --nomad-var-file FILE, or --nomad-var NAME=VALUE for each"
-_OF_SETUP = "Expected a default for each, or a terraform.tfvars there: the example's variables do not reach it"
+_OF_SETUP = "Expected a default for each, or a terraform.tfvars there: your cluster's variables do not reach it"
 _OF_LOWER_ROOT = "Expected var_file=FILE or var=NAME=VALUE at the end of its line"
 _CONTAINED = {
     f"hashicorp/{name}"

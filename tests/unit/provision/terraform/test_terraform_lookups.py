@@ -180,7 +180,7 @@ def test_a_setup_is_not_applied_on_aws(tmp_path: Path) -> None:
     run, target = Mock(spec=[]), Mock(spec=["is_real_account"], is_real_account=True)
     context = Context(run, "", target, {}, Settings(setup=tmp_path / "setup"), said.append)
     assert with_setup(example, context, Deadline.after(1), said.append) is example
-    assert said == [f"{tmp_path / 'setup'} is not applied: on AWS, the example uses what the account has"]
+    assert said == [f"{tmp_path / 'setup'} is not applied: on AWS, the configuration uses what the account has"]
 
 
 def test_a_failure_lists_what_has_failed_or_will_but_not_what_was_found(tmp_path: Path) -> None:
@@ -203,7 +203,7 @@ def test_a_failure_lists_what_has_failed_or_will_but_not_what_was_found(tmp_path
         ({"setup": "nowhere"}, "found .*nowhere, which does not exist"),
         ({"setup": "."}, r"found no \*.tf in"),
         ({"setup": "mine"}, "the example itself"),
-        ({"setup": "unset"}, "no value for 1 required variable.*the example's variables do not reach it"),
+        ({"setup": "unset"}, "no value for 1 required variable.*your cluster's variables do not reach it"),
         ({"setup": "outside"}, "can act outside the target.*cloudflare"),
         ({"setup": "far"}, "expected us-east-1, the region of the target"),
         ({"apply_first": "aws_s3_bucket.onw"}, "does not declare; did you mean '?aws_s3_bucket.own"),
