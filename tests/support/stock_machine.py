@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -13,8 +14,9 @@ PACKAGES = (
     # What Debian's installer and its cloud images have beside the packages that are "important".
     *("apparmor", "ca-certificates", "dbus", "initramfs-tools", "libpam-systemd", "linux-image-cloud-amd64"),
     *("openssh-server", "python3", "systemd-sysv"),
+    "git",  # which the tutorial asks for
 )
-MEMORY, DISK = "6G", "16G"
+MEMORY, DISK = "8G", "32G"
 KERNEL_OPTIONS = "root=/dev/vda rw console=ttyS0 net.ifnames=0 panic=-1 systemd.wants=job.service"
 ENDED = "the job ended with status"
 UNIT = f"""\
@@ -36,16 +38,18 @@ ExecStopPost=/bin/sh -c 'echo "{ENDED} $EXIT_STATUS" >/dev/console'
 """
 
 
-def install_machine(release: str, folder: Path, *, install: Path, job: str) -> None:
+def install_machine(release: str, folder: Path, *, install: Path, job: str, home: Path) -> None:
     """Install a release of Debian on a disk in `folder`, and the script `job`, which root runs there after the boot.
 
-    The program `install` gets the folder of the machine's files and may use this machine's network.
+    The program `install` gets the folder of the machine's files and may use this machine's network. Root's home
+    gets the files of `home`.
     """
     root = folder / "root"
     options = ("--mode=root", "--variant=important", f"--include={','.join(PACKAGES)}")
     # In a mount namespace of its own, so that the folder can be removed whatever ends this.
     _run("unshare", "--mount", "mmdebstrap", *options, f'--customize-hook={install} "$1"', release, root)
     (root / "etc/systemd/system/job.service").write_text(UNIT)
+    shutil.copytree(home, root / "root", dirs_exist_ok=True)
     (root / "root/job.sh").write_text(job)
     _run("mkfs.ext4", "-q", "-d", root, folder / "disk", DISK)
 
@@ -72,6 +76,9 @@ def _qemu(folder: Path) -> Iterator[str | Path]:
         # Consul, for one, exits if its DNS server takes more than a second to start.
         yield from ("-icount", "shift=0", "-rtc", "clock=vm")
         options += " mitigations=off nowatchdog tsc=reliable clocksource=tsc"
+        # QEMU has no shorter instruction. A kernel that takes its 1 GHz counter for 8 GHz sees about the speed of two
+        # real cores, so the default time limits apply. Its idle waits take eight times as long.
+        options += " tsc_early_khz=8000000"
     yield from ("-m", MEMORY, "-no-reboot", "-display", "none", "-serial", "stdio")
     yield from ("-kernel", kernel, "-initrd", initrd, "-append", options)
     yield from ("-drive", f"file={folder / 'disk'},if=virtio,format=raw,cache=unsafe", "-device", "virtio-rng-pci")
