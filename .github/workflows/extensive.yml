@@ -26,6 +26,7 @@ jobs:
           - connected
           - docker
           - ec2
+          - encrypted
           - faults
           - hosts
           - images
@@ -46,7 +47,7 @@ jobs:
           - versions
         include:
           - environment: docs
-          - environment: latest  # in no tier, because it needs HashiCorp's release site
+          - environment: latest  # which needs HashiCorp's release site
     steps:
       - uses: actions/checkout@v7
         with:

@@ -22,6 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
+          fetch-depth: 0  # the last release is installed from its commit
           persist-credentials: false
       - name: Run the tests
         # In a delegated cgroup: the first tier's new Debian has no systemd that could give the hosts one.

@@ -1,4 +1,4 @@
-"""The tutorial's repository: a green, a red and a green night, and two reviews; and nights with Terraform itself."""
+"""The tutorial's repository: a green, a red and a green night, reviews, and nights with Terraform itself."""
 
 import json
 import os
@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from command_line import call
 from commits import commit_all
+from earlier_releases import LAST_RELEASE, installed
 from opentofu import cli_configuration, get_provider_mirror, get_terraform
 from tutorial import with_opentofu, write_tutorial
 from workflows import Runner
@@ -64,8 +65,8 @@ def edit(runner: Runner, name: str, old: str, new: str) -> None:
     file.write_text(file.read_text().replace(old, new))
 
 
-def night(runner: Runner, *, is_green: bool) -> Any:
-    assert runner.night() == is_green, runner.output
+def night(runner: Runner, *, is_green: bool, **release: Path) -> Any:
+    assert runner.night(**release) == is_green, runner.output
     assert "there is nothing to destroy" in runner.output
     verdict = json.loads((runner.checkout / "nomad-artifacts/night.json").read_text())
     assert verdict["releasable"] == is_green
@@ -84,15 +85,19 @@ def stored(runner: Runner) -> set[str]:
     return {path.name for path in runner.kept.glob("state/images/ami-*")}
 
 
-def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
+def set_up(runner: Runner) -> None:
+    """Run `init`, and add a test, some units, a timer and a secret."""
     assert call("init", str(runner.repository)).exit_code == 0
     (runner.repository / "test_ours.py").write_text(OWN_TEST)
     edit(runner, "pytest.ini", "nomad_servers", "nomad_tests = test_ours.py\nnomad_servers")
     edit(runner, CONFIGURATION, START, UNITS + CHORE + START)
     variable = f'variable "password" {{\n  default = "{PASSWORD}"\n  sensitive = true\n}}\n'
     (runner.repository / "terraform/password.tf").write_text(variable)
-    good = night(runner, is_green=True)
-    assert {one["subject"]: one["outcome"] for one in good["results"]}["test_ours.py::test_one_client"] == "passed"
+
+
+def test_a_red_and_a_green_night_follow_one_of_the_last_release(runner: Runner, tmp_path: Path) -> None:
+    set_up(runner)
+    good = night(runner, is_green=True, venv=installed(LAST_RELEASE, tmp_path).programs.parent)
     assert warnings(runner) == WARNINGS
 
     edit(runner, TEMPLATE, "KillMode=process\n", "KillMode=process\n      ProtectSystem=strict\n")
@@ -115,22 +120,44 @@ def test_a_green_a_red_and_a_second_green_night(runner: Runner) -> None:
     assert (again["from_ami"], again["losses"], again["not_compared"]) == (good["ami"], [], [])
     assert "Client.Reserved.MemoryMB" in str(again["changes"])
     assert (warnings(runner), stored(runner)) == (WARNINGS, {again["ami"]})
-    assert {one["subject"]: one["outcome"] for one in again["results"]}[UPGRADE] == "passed"
+    outcomes = {one["subject"]: one["outcome"] for one in again["results"]}
+    assert outcomes[UPGRADE] == outcomes["test_ours.py::test_one_client"] == "passed"
     of_views = [one for one in again["changes"] if one["group"] in ("the AMI", "the configuration")]
     assert {one["key"] for one in of_views} == {"a part of user_data"}
     assert harmless in of_views[0]["new"]
     assert re.search(r"reserved\.memory .*128", again["changed"][0])
 
+
+def push_to_main(runner: Runner) -> None:
+    commit_all(runner.repository)
     git(runner.repository, "update-ref", "refs/remotes/origin/main", "HEAD")
-    _a_change_around_the_hosts_is_green(runner, again["ami"])
+
+
+def test_a_review_without_a_night_tests_its_base(runner: Runner) -> None:
+    assert call("init", str(runner.repository)).exit_code == 0
+    push_to_main(runner)
+    edit(runner, CONFIGURATION, "  ingress {", '  ingress {\n    cidr_blocks = ["0.0.0.0/0"]')
+    red = review(runner, is_green=False, reuses_base=False)
+    assert (runner.checkout / "nomad-artifacts/base/report.html").exists()
+    assert any("is now allowed from 0.0.0.0/0" in one["cause"] for one in red["failures"])
+    assert red["not_compared"] == []
+    line = (runner.repository / CONFIGURATION).read_text().splitlines().index("  ingress {") + 2
+    assert red["culprits"] == [f"{CONFIGURATION}:{line}"]
+
+
+@pytest.mark.extensive
+def test_a_green_and_a_red_review_reuse_a_night(runner: Runner) -> None:
+    set_up(runner)
+    push_to_main(runner)
+    _a_change_around_the_hosts_is_green(runner, night(runner, is_green=True)["ami"])
     _a_change_of_the_module_is_red(runner)
 
 
-def review(runner: Runner, *, is_green: bool) -> Any:
+def review(runner: Runner, *, is_green: bool, reuses_base: bool = True) -> Any:
     commit_all(runner.repository, then_branch="change")
     assert runner.night("pull_request") == is_green, runner.output
     assert "there is nothing to destroy" in runner.output
-    assert "reusing the results of origin/main" in runner.output
+    assert ("reusing the results of origin/main" in runner.output) == reuses_base
     return json.loads((runner.checkout / "nomad-artifacts/night.json").read_text())
 
 

@@ -48,20 +48,12 @@ def runner_in(folder: Path, servers: int) -> Iterator[Runner]:
 
 
 @pytest.mark.extensive
-def test_the_first_night_builds_tests_and_keeps_an_ami(tmp_path: Path) -> None:
-    with runner_in(tmp_path, servers=1) as runner:
-        assert runner.night(), runner.output
-        assert "there is nothing to destroy" in runner.output
-        first = results(runner)
-        assert all("passed" in first[module] for module in ("test_ami", "test_cluster", "test_audit")), first
-        assert first["test_rollout"] == {"skipped"}
-        assert len(stored(runner)) == 1
-
-
-@pytest.mark.extensive
 def test_the_second_night_rolls_out_from_the_first(tmp_path: Path) -> None:
     with runner_in(tmp_path, servers=3) as runner:
         assert runner.night(), runner.output
+        first = results(runner)
+        assert all("passed" in first[module] for module in ("test_ami", "test_cluster", "test_audit")), first
+        assert first["test_rollout"] == {"skipped"}
         (old,) = stored(runner)
         assert runner.night(), runner.output
         (new,) = stored(runner)

@@ -22,7 +22,7 @@ HERE = Path(__file__).parent
 OUTCOMES = HERE.parents[1] / ".tox/outcomes"
 """What the third tier remembers; outside the environments, which tox may make anew."""
 AT_ONCE = 2
-"""With three, the agents starve on two processors."""
+"""Of the suites with hosts: with three, the agents starve on two processors. The others use the time that is left."""
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class Suite:
     packer: bool = False
     hosts: bool = True
     nomads: Sequence[str] = ()
-    """The further versions of Nomad that it deploys."""
+    """The further versions of Nomad that it deploys. The second tier gets the one that it needs at first use."""
     alone: bool = False
     """Whether it needs the machine to itself."""
     minutes: int = 45
@@ -53,7 +53,7 @@ class Suite:
         own = [Path(word) for word in shlex.split(self.command) if word.startswith("tests/")]
         return any(given.is_relative_to(one) or one.is_relative_to(given) for one in own)
 
-    def prepare(self) -> None:
+    def prepare(self, tier: str | None = None) -> None:
         """Install and download what it needs, so that this counts for no time limit of a test."""
         doctor = ["-m", "nomad_testkit", "doctor", "--fix", "--quiet"]
         steps = []
@@ -62,7 +62,9 @@ class Suite:
         if self.packer:
             steps.append([str(HERE / "own_packer.py")])
         if self.hosts:
-            steps += [doctor, *([*doctor, "--nomad-version", version] for version in self.nomads)]
+            steps.append(doctor)
+        if tier != "integration":
+            steps += [[*doctor, "--nomad-version", version] for version in self.nomads]
         for step in steps:
             if status := subprocess.call([sys.executable, *step]):
                 sys.exit(status)
@@ -74,6 +76,8 @@ class Suite:
             command += [f"--tier={tier}", *(f"--main={part}" for part in self.main)]
         if tier == "extensive":
             command += ["-p", "passed_tests", f"--outcomes={OUTCOMES / self.name}.jsonl"]
+        if not self.hosts:
+            command = [sys.executable, str(HERE / "give_way.py"), *command]
         # Suites do not see each other's runs: tests list all that there are.
         os.environ["NOMAD_TESTKIT_STATE"] = str(Path(sys.prefix, "state", self.name))
         limited = [sys.executable, str(HERE / "time_limit.py"), str(60 * self.minutes)]
@@ -111,8 +115,10 @@ def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
 
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, interrupt)
-    with ThreadPoolExecutor(AT_ONCE) as pool:
-        list(pool.map(run, [suite for suite in suites if not suite.alone]))
+    with ThreadPoolExecutor(AT_ONCE) as with_hosts, ThreadPoolExecutor(1) as without:
+        runs = [(with_hosts if one.hosts else without).submit(run, one) for one in suites if not one.alone]
+        for one in runs:
+            one.result()
     for suite in suites:
         if suite.alone:
             run(suite)
@@ -127,7 +133,7 @@ def main(words: list[str]) -> int:
     end = words.index("--") if "--" in words else len(words)
     arguments = words[end + 1 :]
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--tier", choices=("integration", "extensive"))
+    parser.add_argument("--tier", choices=("integration", "extensive", "internet"))
     parser.add_argument("names", nargs="*", metavar="SUITE")
     chosen = parser.parse_args(words[:end])
     if unknown := [name for name in chosen.names if name not in SUITES]:
@@ -141,7 +147,7 @@ def main(words: list[str]) -> int:
         own.become(None, arguments)
     suites = [SUITES[name] for name in chosen.names] or [one for one in SUITES.values() if chosen.tier in one.tiers]
     if len(suites) == 1:
-        suites[0].prepare()
+        suites[0].prepare(chosen.tier)
         suites[0].become(chosen.tier, arguments)
     tier = ["--tier", chosen.tier] if chosen.tier else []
     return run_several(suites, [*tier, "--", *arguments])

@@ -38,11 +38,11 @@ class Runner:
         self.output = ""
         self.had_green_night = machine.with_name(f"{machine.name}-green")
 
-    def night(self, event: str = "schedule") -> bool:
-        """Run the job, and return whether it passed."""
+    def night(self, event: str = "schedule", *, venv: Path = Path(sys.prefix)) -> bool:
+        """Run the job with the release that is installed in `venv`, and return whether it passed."""
         shutil.rmtree(self.machine, ignore_errors=True)
         shutil.copytree(self.repository, self.checkout)
-        (self.checkout / ".venv").symlink_to(sys.prefix)
+        (self.checkout / ".venv").symlink_to(venv)
         write_program(self.machine / "bin/sudo", SUDO)  # the tests are root already, or need not be
         write_program(self.machine / "bin/gh", f"#!/bin/sh\necho {int(self.had_green_night.exists())}\n")
         self.output = ""

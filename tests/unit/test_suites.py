@@ -47,7 +47,7 @@ def test_a_release_needs_the_tests() -> None:
 @pytest.mark.parametrize(("last", "status"), [("true", 0), ("false", 1)])
 def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str, status: int) -> None:
     (tmp_path / "support").mkdir()
-    for name in ("suites.py", "time_limit.py", "artifact_scan.py"):
+    for name in ("suites.py", "time_limit.py", "give_way.py", "artifact_scan.py"):
         (tmp_path / "support" / name).symlink_to(Path(suites.__file__).with_name(name))
     (tmp_path / "suites.toml").write_text(f"""
         alone = {{hosts = false, command = "echo", alone = true, tiers = ["integration", "extensive"]}}
