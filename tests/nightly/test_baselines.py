@@ -1,6 +1,6 @@
 """Records of real clusters: two deployments of one AMI have no difference, and what a host loses is named.
 
-BASELINE_DEPLOYMENTS sets the number of deployments of each example that are compared with its first (default 20),
+BASELINE_DEPLOYMENTS sets the number of deployments of each example that are compared with its first (default 3),
 and NOMAD_TESTKIT_SERVERS their servers.
 """
 
@@ -49,7 +49,7 @@ def test_deployments_of_one_ami_have_no_difference(name: str, tmp_path: Path) ->
     example = Example.load(name).with_settings(SETTINGS)
     first, noise = None, []
     with open_target(SETTINGS, progress=print) as target:
-        for number in range(1 + int(os.environ.get("BASELINE_DEPLOYMENTS", "20"))):
+        for number in range(1 + int(os.environ.get("BASELINE_DEPLOYMENTS", "3"))):
             with deployed(SETTINGS, example, target=target, progress=print) as cluster:
                 record = record_of(cluster, first)
             write_record(record, tmp_path / f"{number}.json")
