@@ -112,10 +112,14 @@ def breaking(flag: str) -> dict[str, tuple[str, str]]:
     fails = f"if [ -e {flag} ]; then echo cannot open the queue >&2; sleep 1; exit 3; fi"
     page = f"mkdir -p local; (while sleep 0.2; do [ -e {flag} ] && rm -f local/ok || touch local/ok; done) & {SERVE}"
     rebinds = f"({SERVE}) & until [ -e {flag} ]; do sleep 0.2; done; kill $!; wait; {ON_LOOPBACK}"
+    # Without a check, a slow server would miss the settling time. This one does not notice the new address.
+    listens = f"[ -e {flag} ] || : </dev/tcp/${{NOMAD_IP_http}}/${{NOMAD_PORT_http}}"
+    check = f'type = "script"\n command = "/bin/bash"\n args = ["-c", "{listens}"]\n interval = "2s"\n timeout = "1m"'
+    has_started = f'service {{\n name = "hidden"\n check {{\n {check}\n }}\n}}'
     return {
         "sick": (job("sick", page, group=service(path="/ok")), "404"),
         "crashing": (job("crashing", f"while sleep 0.2; do {fails}; done", group=RESTARTS), "cannot open the queue"),
-        "hidden": (job("hidden", rebinds, group=PORT), "only on 127.0.0.1"),
+        "hidden": (job("hidden", rebinds, group=PORT, more=has_started), "only on 127.0.0.1"),
         "report": (job("report", fails, top=BATCH + YEARLY, group=NO_RETRY), "Exit Code: 3"),
         "migrate": (job("migrate", fails, top=BATCH, group=NO_RETRY), "Exit Code: 3"),
     }
