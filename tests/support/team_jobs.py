@@ -38,6 +38,14 @@ def service(provider: str = "consul", path: str | None = "/", more: str = "") ->
     return f'{PORT}service {{\n name = "${{JOB}}"\n port = "http"\n provider = "{provider}"\n{check}\n}}\n'
 
 
+def healthy_once_it_listens() -> str:
+    """Return a task's check that never fails again. Without one, a slow server would miss a short settling time."""
+    seen = "${NOMAD_TASK_DIR}/has-listened"
+    script = f"[ -e {seen} ] || touch {seen} </dev/tcp/${{NOMAD_IP_http}}/${{NOMAD_PORT_http}}"
+    check = f'type = "script"\n command = "/bin/bash"\n args = ["-c", "{script}"]\n interval = "2s"\n timeout = "1m"'
+    return f'service {{\n name = "${{JOB}}"\n check {{\n {check}\n }}\n}}\n'
+
+
 def template(text: str, file: str = "local/rendered") -> str:
     return f'template {{\n destination = "{file}"\n data = <<EOT\n{text}\nEOT\n}}\n'
 
@@ -57,6 +65,8 @@ http.server.ThreadingHTTPServer(address, Handler).serve_forever()"""
 
 def app(name: str, answer: str, *, top: str = "", group: str = PORT, more: str = "") -> str:
     """Return a job whose server answers with the status and body of a Python expression."""
+    if group == PORT:
+        more += healthy_once_it_listens()
     return job(
         name, "exec python3 local/app.py", top=top, group=group, more=more + template(_APP % answer, "local/app.py")
     )
@@ -112,14 +122,10 @@ def breaking(flag: str) -> dict[str, tuple[str, str]]:
     fails = f"if [ -e {flag} ]; then echo cannot open the queue >&2; sleep 1; exit 3; fi"
     page = f"mkdir -p local; (while sleep 0.2; do [ -e {flag} ] && rm -f local/ok || touch local/ok; done) & {SERVE}"
     rebinds = f"({SERVE}) & until [ -e {flag} ]; do sleep 0.2; done; kill $!; wait; {ON_LOOPBACK}"
-    # Without a check, a slow server would miss the settling time. This one does not notice the new address.
-    listens = f"[ -e {flag} ] || : </dev/tcp/${{NOMAD_IP_http}}/${{NOMAD_PORT_http}}"
-    check = f'type = "script"\n command = "/bin/bash"\n args = ["-c", "{listens}"]\n interval = "2s"\n timeout = "1m"'
-    has_started = f'service {{\n name = "hidden"\n check {{\n {check}\n }}\n}}'
     return {
         "sick": (job("sick", page, group=service(path="/ok")), "404"),
         "crashing": (job("crashing", f"while sleep 0.2; do {fails}; done", group=RESTARTS), "cannot open the queue"),
-        "hidden": (job("hidden", rebinds, group=PORT, more=has_started), "only on 127.0.0.1"),
+        "hidden": (job("hidden", rebinds, group=PORT, more=healthy_once_it_listens()), "only on 127.0.0.1"),
         "report": (job("report", fails, top=BATCH + YEARLY, group=NO_RETRY), "Exit Code: 3"),
         "migrate": (job("migrate", fails, top=BATCH, group=NO_RETRY), "Exit Code: 3"),
     }
