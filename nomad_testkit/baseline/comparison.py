@@ -110,7 +110,9 @@ def compare_views(old: Record, new: Record) -> Comparison:
 def _of_group(name: str, old: Group, new: Group, is_resized: bool) -> Comparison:
     differences, not_compared = list(_of_hosts(name, old, new)), []
     renamed = renamed_units(old, new)
-    differences += [Difference(name, UNITS, f"the name of {unit}", unit, now, False) for unit, now in renamed.items()]
+    for unit, now in renamed.items():
+        sentence = f"{unit} is now called {now}"
+        differences.append(Difference(name, UNITS, f"the name of {unit}", unit, now, False, sentence=sentence))
     old = with_units(old, renamed)
     for section in sorted({*old.sections, *new.sections}):
         if why := new.why_unseen(section) or old.why_unseen(section):
