@@ -137,7 +137,8 @@ def test_a_night_goes_on_from_the_last_good_one(release: str, tmp_path: Path) ->
         for programs in (earlier.programs, Path(sys.executable).parent)
     )
     assert (second["releasable"], second["from_ami"]) == (True, first["ami"])
-    assert (second["losses"], second["not_compared"]) == ([], [])
+    assert second["losses"] == []
+    assert [line for line in second["not_compared"] if not line.endswith("which did not record that")] == []
     assert json_keys(first) <= json_keys(second)
 
 

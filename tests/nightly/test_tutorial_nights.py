@@ -41,6 +41,7 @@ CHORE = r"""printf '#!/bin/sh\ntrue\n' | tee /usr/local/bin/chore /usr/local/bin
     """
 PASSWORD = "made-up-0f-the-test"
 SERVERS = 'resource "aws_autoscaling_group" "servers" {'
+JOBS_NOT_RECORDED = "the team's jobs: the baseline is of an earlier release, which did not record that"
 UPGRADE = "test_rollout::test_the_upgrade_destroys_nothing"
 OWN_TEST = "def test_one_client(nomad_cluster): assert len(nomad_cluster.nomad_clients) == 1"
 
@@ -117,7 +118,8 @@ def test_a_red_and_a_green_night_follow_one_of_the_last_release(runner: Runner, 
     again = night(runner, is_green=True)
     assert [one["state"] for one in again["acceptances"]] == ["used"]
     assert "the name of old-name.service" in str(again["changes"])
-    assert (again["from_ami"], again["losses"], again["not_compared"]) == (good["ami"], [], [])
+    assert (again["from_ami"], again["losses"]) == (good["ami"], [])
+    assert again["not_compared"] == [JOBS_NOT_RECORDED]
     assert "Client.Reserved.MemoryMB" in str(again["changes"])
     assert (warnings(runner), stored(runner)) == (WARNINGS, {again["ami"]})
     outcomes = {one["subject"]: one["outcome"] for one in again["results"]}
