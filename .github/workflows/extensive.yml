@@ -38,6 +38,7 @@ jobs:
           - nightly
           - operations
           - report
+          - reviews
           - rollout
           - runners
           - soak

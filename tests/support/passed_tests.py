@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 PACKAGE = ("nomad_testkit", "examples", "fixtures", "pyproject.toml")
-SHARED_BY_TESTS = ("conftest.py", "tests/conftest.py", "tests/support")
-PAGES_OF_TESTS = {"tests/docs": ("docs", "README.md"), "tests/nightly": ("docs/tutorial.md",)}
+SHARED_BY_TESTS = ("conftest.py", "tests/conftest.py", "tests/support", "docs/tutorial.md")
+PAGES_OF_TESTS = {"tests/docs": ("docs", "README.md")}
 
 
 @dataclass(frozen=True)

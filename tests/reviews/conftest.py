@@ -1,0 +1,3 @@
+from tutorial_ci import runner
+
+__all__ = ["runner"]
