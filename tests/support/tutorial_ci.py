@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -54,8 +55,8 @@ def edit(runner: Runner, name: str, old: str, new: str) -> None:
     file.write_text(file.read_text().replace(old, new))
 
 
-def night(runner: Runner, *, is_green: bool, **release: Path) -> Any:
-    assert runner.night(**release) == is_green, runner.output
+def night(runner: Runner, *, is_green: bool, venv: Path = Path(sys.prefix)) -> Any:
+    assert runner.night(venv=venv) == is_green, runner.output
     assert "there is nothing to destroy" in runner.output
     verdict = json.loads((runner.checkout / "nomad-artifacts/night.json").read_text())
     assert verdict["releasable"] == is_green

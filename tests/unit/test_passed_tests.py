@@ -3,11 +3,13 @@
 import os
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import passed_tests
 import pytest
 
+Run = Callable[..., tuple[str, bool]]
 TESTS = """
 import os, pytest
 
@@ -21,14 +23,14 @@ def test_it(name, request):
 
 
 @pytest.fixture
-def run(tmp_path):
+def run(tmp_path: Path) -> Run:
     """Return a function that runs three tests, and gives the names of those that ran and whether the session passed."""
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
     for name, text in {"tests/one/test_it.py": TESTS, "nomad_testkit/code.py": "", "pytest.ini": ""}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
 
-    def run(*options, in_b=""):
+    def run(*options: str, in_b: str = "") -> tuple[str, bool]:
         (tmp_path / "ran").write_text("")
         own = {"IN_B": in_b, "PYTHONPATH": str(Path(passed_tests.__file__).parent)}
         own |= {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONDONTWRITEBYTECODE": "1"}
@@ -49,12 +51,12 @@ def run(tmp_path):
         ("import artifact_scan; request.config.stash[artifact_scan.FINDINGS] = ['a secret']; assert False", "abc"),
     ],
 )
-def test_it_goes_on_with_what_has_not_passed(run, in_b, left):
+def test_it_goes_on_with_what_has_not_passed(run: Run, in_b: str, left: str) -> None:
     assert not run(in_b=in_b)[1]
     assert run() == (left, True)
 
 
-def test_a_pass_counts_for_the_content_that_was_tested(run, tmp_path):
+def test_a_pass_counts_for_the_content_that_was_tested(run: Run, tmp_path: Path) -> None:
     assert run("--setup-only") == ("", True)
     assert run() == ("abc", True)
     (tmp_path / "CHANGELOG.md").write_text("changed")
@@ -68,5 +70,5 @@ def test_a_pass_counts_for_the_content_that_was_tested(run, tmp_path):
     assert run("--unaffected") == ("b", True)
 
 
-def test_workers_remember_too(run):
+def test_workers_remember_too(run: Run) -> None:
     assert [run("-p", "xdist.plugin", "-n", "1") for _ in range(2)] == [("abc", True), ("", True)]

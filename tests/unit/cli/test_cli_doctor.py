@@ -52,7 +52,9 @@ def test_doctor_tells_what_is_missing_with_its_fix_and_fixes_it(monkeypatch: pyt
 
 
 @pytest.mark.parametrize("options", [(), ("--json",)])
-def test_doctor_prints_what_a_bug_report_needs_and_no_secret(options, tmp_path, monkeypatch):
+def test_doctor_prints_what_a_bug_report_needs_and_no_secret(
+    options: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
     monkeypatch.setenv("NOMAD_TESTKIT_RELEASES_URL", "http://mirror:swordfish@127.0.0.1:1")

@@ -2,23 +2,27 @@
 
 import json
 import os
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
+from file_site import FileSite
 
 from nomad_testkit.downloads.agents import age, release
 from nomad_testkit.settings import Settings
 
+NewRun = Callable[..., list[str]]
 INDEX = "/nomad/index.json"
 
 
 @pytest.fixture
-def new_run(tmp_path, monkeypatch):
+def new_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> NewRun:
     """Return a function that gives the lines of a process that reports twice."""
     monkeypatch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path))
 
-    def new_run(**options):
+    def new_run(**options: str) -> list[str]:
         monkeypatch.setattr(age, "_reported", set())
-        lines = []
+        lines: list[str] = []
         for _ in range(2):
             age.report_age(Settings.load(options=options), lines.append)
         return [line.partition(";")[0] for line in lines]
@@ -26,7 +30,7 @@ def new_run(tmp_path, monkeypatch):
     return new_run
 
 
-def index(versions):
+def index(versions: str) -> bytes:
     return json.dumps({"versions": dict.fromkeys(versions.split())}).encode()
 
 
@@ -40,19 +44,21 @@ def index(versions):
         (b'{"versions": [1]}', None),
     ],
 )
-def test_it_is_said_once(site, new_run, content, distance):
+def test_it_is_said_once(site: FileSite, new_run: NewRun, content: bytes, distance: str | None) -> None:
     site.files[INDEX] = content
     assert new_run() == ([f"the default Nomad 1.11.3 is {distance}"] if distance else [])
 
 
-def test_a_chosen_version_and_an_unreachable_site_get_no_line(site, new_run, monkeypatch):
+def test_a_chosen_version_and_an_unreachable_site_get_no_line(
+    site: FileSite, new_run: NewRun, monkeypatch: pytest.MonkeyPatch
+) -> None:
     site.files[INDEX] = index("2.0.0")
     assert new_run(nomad_nomad_version="1.11.3") == []
     monkeypatch.setenv(release.SITE_VARIABLE, "http://127.0.0.1:1")
     assert new_run() == []
 
 
-def test_the_site_is_queried_once_a_day(site, new_run, tmp_path):
+def test_the_site_is_queried_once_a_day(site: FileSite, new_run: NewRun, tmp_path: Path) -> None:
     site.files[INDEX] = index("2.0.0")
     first = new_run()
     site.files[INDEX] = index("2.0.1")

@@ -155,7 +155,7 @@ def with_report(night: Night, **fields: Any) -> Night:
 
 
 @pytest.mark.parametrize(("version", "notes"), [("1.11.3", 0), ("2.0.5", 1)])
-def test_an_agent_that_was_never_run_gets_a_note(version, notes):
+def test_an_agent_that_was_never_run_gets_a_note(version: str, notes: int) -> None:
     states = ({"versions": {"nomad": [version], "consul": []}},)
     clusters = [ClusterRecord(name, "destroyed", 0, states=states) for name in ("nt-1", "nt-2")]
     lines = closing_lines(with_report(night_with(), clusters=clusters))
