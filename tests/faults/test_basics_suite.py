@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from pytest_runs import Project
+from pytest_runs import Project, project_in
 
 pytestmark = [pytest.mark.faults, pytest.mark.extensive]
 
@@ -62,12 +62,26 @@ def test_a_client_may_drain_at_shutdown_and_refuse_remote_exec(project: Project)
     call(project, "check")
 
 
-def test_a_missing_scheduler_secrets_in_tasks_and_orphans_are_named(project: Project) -> None:
-    up(project)
-    plant(project, "servers-0", config='server {\n enabled_schedulers = ["service", "batch", "system"]\n}')
+@pytest.fixture(scope="module")
+def with_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Project]:
+    with project_in(tmp_path_factory.mktemp("shared")) as project, project.commands():
+        up(project)
+        yield project
+
+
+@pytest.fixture
+def shared(with_cluster: Project) -> Iterator[Project]:
+    """A project whose cluster is up; what a test plants is removed afterwards."""
+    yield with_cluster
+    for host in ("servers-0", "clients-0"):
+        plant(with_cluster, host)
+
+
+def test_a_missing_scheduler_secrets_in_tasks_and_orphans_are_named(shared: Project) -> None:
+    plant(shared, "servers-0", config='server {\n enabled_schedulers = ["service", "batch", "system"]\n}')
     unit = f"Environment=METRICS_TOKEN={TOKEN}\nExecStartPre=/bin/rm -f /opt/nomad/data/client/state.db"
-    plant(project, "clients-0", unit=unit, script=f"echo {TOKEN} > /etc/metrics.conf")
-    status, text = project.run(*SUITE, "-k", "job_type or secret or restarts", within=SECONDS)
+    plant(shared, "clients-0", unit=unit, script=f"echo {TOKEN} > /etc/metrics.conf")
+    status, text = shared.run(*SUITE, "-k", "job_type or secret or restarts", within=SECONDS)
     assert (status, " 3 failed" in text) == (1, True), text
     assert "no server runs a scheduler for sysbatch jobs" in text
     assert "its variable METRICS_TOKEN has the value of nomad's METRICS_TOKEN; it can read /etc/metrics.conf" in text
@@ -75,27 +89,24 @@ def test_a_missing_scheduler_secrets_in_tasks_and_orphans_are_named(project: Pro
     assert "outlives the purge of its job" in text
 
 
-def test_a_umask_that_breaks_tasks_is_named(project: Project) -> None:
-    up(project)
-    plant(project, "clients-0", unit="UMask=0077")
-    status, text = project.run(*SUITE, "-k", "secret", within=SECONDS)
+def test_a_umask_that_breaks_tasks_is_named(shared: Project) -> None:
+    plant(shared, "clients-0", unit="UMask=0077")
+    status, text = shared.run(*SUITE, "-k", "secret", within=SECONDS)
     assert (status, "Nomad runs with UMask=0077, and the task failed" in text) == (1, True), text
 
 
-def test_an_agent_may_stay_down_only_if_the_audits_rule_is_waived(project: Project) -> None:
-    up(project)
-    plant(project, "clients-0", unit="Restart=no")
-    status, text = project.run(*SUITE, "-k", "restarts", within=SECONDS)
+def test_an_agent_may_stay_down_only_if_the_audits_rule_is_waived(shared: Project) -> None:
+    plant(shared, "clients-0", unit="Restart=no")
+    status, text = shared.run(*SUITE, "-k", "restarts", within=SECONDS)
     assert (status, "nothing started it again: nomad.service is failed, with Restart=no" in text) == (1, True), text
     waiver = "nomad_audit_waivers=no-restart on clients: Intended."
-    status, text = project.run(*SUITE, "-k", "restarts", "-o", waiver, within=SECONDS)
+    status, text = shared.run(*SUITE, "-k", "restarts", "-o", waiver, within=SECONDS)
     assert (status, " 1 passed" in text) == (0, True), text
 
 
-def test_a_late_restart_is_blamed_on_its_setting(project: Project) -> None:
-    up(project)
+def test_a_late_restart_is_blamed_on_its_setting(shared: Project) -> None:
     for host in ("servers-0", "clients-0"):
-        plant(project, host, unit="RestartSec=120")
-    status, text = project.run(*SUITE, "-k", "restarts", within=SECONDS)
+        plant(shared, host, unit="RestartSec=120")
+    status, text = shared.run(*SUITE, "-k", "restarts", within=SECONDS)
     assert (status, "remedy: Lower RestartSec=120" in text, "Set KillMode" in text) == (1, True, False), text
-    call(project, "check")
+    call(shared, "check")

@@ -58,7 +58,7 @@ def plant(project: Project, host: str, script: str) -> None:
     call(project, "check")
 
 
-def test_a_sound_cluster_passes_and_stays_healthy(project: Project) -> None:
+def test_a_sound_cluster_passes_and_a_dead_client_is_blamed_on_no_other_host(project: Project) -> None:
     up(project, "colocated", 3)
     status, text = project.run(*SUITE, "-m", "reboot", within=SECONDS)
     assert (status, " 3 passed" in text) == (0, True), text
@@ -66,9 +66,6 @@ def test_a_sound_cluster_passes_and_stays_healthy(project: Project) -> None:
     status, text = project.run(*SUITE, "-m", "faults", "-k", "stopped_client", within=SECONDS)
     assert (status, " 1 passed, 1 skipped" in text, "deploying" in text) == (0, True, False), text
 
-
-def test_a_dead_client_is_not_blamed_on_the_servers_or_on_another_client(project: Project) -> None:
-    up(project, "colocated", 3)
     plant(project, "clients-0", NOT_IN_FSTAB.replace("VOLUME", "/srv/db/below"))
     status, text = project.run(*SUITE, "-m", "reboot", within=SECONDS)
     assert (status, " 1 failed, 2 passed" in text) == (1, True), text
