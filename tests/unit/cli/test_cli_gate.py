@@ -116,7 +116,7 @@ def test_a_machine_without_kvm_loses_nothing_and_forgets_nothing(
 
     monkeypatch.setattr(NightlyAmis, "of", NightlyAmis)
     night("passed")
-    assert "no loss: this machine has no working KVM" in str(night()["notes"])
+    assert "no regression: this machine has no working KVM" in str(night()["notes"])
     assert night("skipped", exits=1)["losses"][0]["key"] == "test_boot::a"
 
 
