@@ -142,6 +142,8 @@ class Runner:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
+            if process.stdin is not None:  # an interrupt may come before all input is written
+                process.stdin.close()
 
     def _name(self, arguments: Sequence[str]) -> str:
         return f"{self.tool.path.name} {arguments[0]}"
