@@ -33,7 +33,7 @@ def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: 
     The repository's settings decide what is required, such as Packer for nomad_template. If nothing is missing, the
     command boots one embedded host and runs a task on it, as a test of this machine.
 
-    Attach the output to a bug report. It describes the machine, and lists your settings without their values.
+    Attach the output to a bug report. It describes the machine, with versions and paths but without secrets.
 
     The exit code is 1 if anything required is missing.
     """
