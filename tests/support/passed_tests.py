@@ -77,7 +77,7 @@ class Memory:
 
     def _is_done(self, test: str) -> bool:
         outcome = self._earlier.get(test)
-        if outcome is None or outcome.result not in ("passed", "skipped") or self._config.option.again:
+        if outcome is None or outcome.result != "passed" or self._config.option.again:
             return False
         return self._config.option.unaffected or outcome.content == content_for(self._config.rootpath, test)
 

@@ -150,7 +150,13 @@ def main() -> int:
         return TIME_IS_UP
     limited = Limited(sys.argv[2:])
     status = limited.wait(seconds)
-    return 1 if limited.shows_secrets() and status == 0 else status
+    if not limited.shows_secrets():
+        return status
+    # Otherwise the next run would leave out the test that prints the secret, and pass.
+    for word in sys.argv[2:]:
+        if word.startswith("--outcomes="):
+            Path(word.partition("=")[2]).unlink(missing_ok=True)
+    return status or 1
 
 
 if __name__ == "__main__":

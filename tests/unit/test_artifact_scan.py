@@ -49,11 +49,12 @@ def test_a_suite_that_leaves_a_secret_fails_and_names_file_and_line(pytester: py
 
 
 @pytest.mark.parametrize(("line", "status"), [("token={secret}", 1), ("token_ttl = 30m", 0), ("secret", 0)])
-def test_a_suite_that_prints_a_secret_fails_too(line: str, status: int) -> None:
+def test_a_suite_that_prints_a_secret_fails_too(line: str, status: int, tmp_path: Path) -> None:
+    (passes := tmp_path / "outcomes").touch()
     secret = secrets.token_hex(12)
     program = f"print('first'); print({line.format(secret=secret)!r})"
     done = subprocess.run(
-        [sys.executable, str(SUPPORT / "time_limit.py"), "60", sys.executable, "-c", program],
+        [sys.executable, str(SUPPORT / "time_limit.py"), "60", sys.executable, "-c", program, f"--outcomes={passes}"],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
@@ -62,3 +63,4 @@ def test_a_suite_that_prints_a_secret_fails_too(line: str, status: int) -> None:
     )
     assert done.returncode == status, done.stdout + done.stderr
     assert ("time_limit: a secret in the output: 2: token=(hidden)" in done.stdout) == bool(status)
+    assert passes.exists() == (status == 0)

@@ -72,3 +72,8 @@ def test_a_pass_counts_for_the_content_that_was_tested(run: Run, tmp_path: Path)
 
 def test_workers_remember_too(run: Run) -> None:
     assert [run("-p", "xdist.plugin", "-n", "1") for _ in range(2)] == [("abc", True), ("", True)]
+
+
+def test_a_skip_is_no_pass(run: Run) -> None:
+    assert run(in_b="pytest.skip()") == ("abc", True)
+    assert run() == ("b", True)
