@@ -46,7 +46,6 @@ class Repository:
     template: str = ""
     """With the word COMMAND in the place of a night's change."""
     ami: str = ""
-    nights: int = 0
     output: str = ""
     """That of the last command."""
 
@@ -178,20 +177,19 @@ def repository_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable
 
 
 @pytest.mark.parametrize(
-    "set_up",
+    ("number", "set_up"),
     [
-        pytest.param(set_up, id=f"{number:02}-{set_up.__name__}")
+        pytest.param(number, set_up, id=f"{number:02}-{set_up.__name__}")
         for number, set_up in enumerate(islice(cycle(SET_UPS), NIGHTS), start=1)
     ],
 )
 def test_night_is_green(
-    repository_of: Callable[[SetUp], Repository], set_up: SetUp, capsys: pytest.CaptureFixture[str]
+    repository_of: Callable[[SetUp], Repository], number: int, set_up: SetUp, capsys: pytest.CaptureFixture[str]
 ) -> None:
     repository, began = repository_of(set_up), time.monotonic()
     folder, old = repository.project.folder, repository.ami
-    whole = os.environ.get("SOAK_WHOLE", "0" if repository.nights else "1") == "1"
-    repository.nights += 1
-    repository.change(f"echo night {repository.nights} | sudo tee /etc/build-id")
+    whole = os.environ.get("SOAK_WHOLE", "1" if number <= len(SET_UPS) else "0") == "1"
+    repository.change(f"echo night {number} | sudo tee /etc/build-id")
     (folder / "no-request-lost").unlink(missing_ok=True)
     try:
         repository.ami = repository.command("nightly", f"--from-ami={old}", *["--suite=rollout"] * (not whole))["ami"]
