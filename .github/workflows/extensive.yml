@@ -35,6 +35,7 @@ jobs:
           - linearizability
           - machine
           - mutants
+          - newest
           - nightly
           - operations
           - report
@@ -46,6 +47,7 @@ jobs:
           - topologies
           - upstream
           - versions
+          - workers
         include:
           - environment: docs
           - environment: latest  # which needs HashiCorp's release site
