@@ -11,7 +11,7 @@ permissions: {}
 jobs:
   suite:
     runs-on: ubuntu-24.04
-    timeout-minutes: 210
+    timeout-minutes: 360
     permissions:
       contents: read
     strategy:

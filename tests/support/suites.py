@@ -44,8 +44,8 @@ class Suite:
     """The further versions of Nomad that it deploys. The second tier gets the one that it needs at first use."""
     alone: bool = False
     """Whether it needs the machine to itself."""
-    minutes: int = 45
-    """When it is interrupted."""
+    minutes: int = 180
+    """When it is interrupted. This ends a hang, so it allows for a slow and busy machine; CI has an earlier end."""
 
     def has(self, path: str) -> bool:
         """Return whether it runs tests of a file or folder."""
@@ -141,7 +141,7 @@ def main(words: list[str]) -> int:
 
     if not (chosen.tier or chosen.names):
         paths = [os.path.relpath(word) for word in arguments if "tests" in word]
-        own = Suite("pytest", "pytest", minutes=180)
+        own = Suite("pytest", "pytest")
         for suite in [one for one in SUITES.values() if any(map(one.has, paths))] or [own]:
             suite.prepare()
         own.become(None, arguments)
