@@ -43,7 +43,6 @@ def run_pytest(checkout: Path, arguments: list[str], output: Path) -> None:
     for name in [name for name in os.environ if name.startswith(("PYTEST_", "COV_"))]:
         del os.environ[name]
     os.environ["PYTHONPATH"] = str(checkout)
-    os.environ["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"  # to load all that are installed takes longer than most tests
     sys.path.insert(0, str(checkout))
     os.chdir(checkout)
     with output.open("w") as file:
@@ -55,6 +54,8 @@ def run_pytest(checkout: Path, arguments: list[str], output: Path) -> None:
 def run_tests(checkout: Path, names: Iterable[str], seconds: float) -> tuple[int | None, str]:
     """Return pytest's exit status, or None if it takes too long, and the end of its output."""
     arguments = ["-x", "-q", "--tb=short", "-p", "no:cacheprovider", "-p", "nomad_testkit.plugin", "-p", "xdist.plugin"]
+    # To load all plugins takes longer than most tests. Not by the variable, which a night's own pytest would inherit.
+    arguments += ["--disable-plugin-autoload"]
     arguments += ["-p", "no:artifact_scan"]  # it would find mutants by the redactor itself
     arguments += [f"tests/unit/{name}" for name in names]
     output = checkout.with_name("output.txt")
