@@ -124,6 +124,7 @@ def pip(*arguments: str) -> None:
     assert arguments[:2] == ("install", "--requirement"), arguments
     assert re.search("nomad.testkit|--editable", Path(arguments[2]).read_text())
     shutil.copytree(LAB / "installed", ".venv/bin", dirs_exist_ok=True)
+    Path(".venv/pyvenv.cfg").touch()  # by which a review knows that these files are no input
 
 
 def gh(*arguments: str) -> None:
