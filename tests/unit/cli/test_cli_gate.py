@@ -187,10 +187,12 @@ def test_a_night_does_not_replace_one_that_has_passed_meanwhile(
     assert other in nights.amis()
 
 
-def test_a_night_waits_for_another_of_its_name(nights: Nights) -> None:
+@pytest.mark.parametrize("only_reads", [False, True])
+def test_a_night_waits_for_another_of_its_name(nights: Nights, only_reads: bool) -> None:
     request, built_before = Request(settings={"target": "aws"}), []
     with ExitStack() as other:
-        other.enter_context(Store(request.night_name(), read_project(request).settings, print).locked(print))
+        store = Store(request.night_name(), read_project(request).settings, print)
+        other.enter_context(store.locked(print, only_reads=only_reads))
 
         def progress(line: str) -> None:
             if "another night" in line:
