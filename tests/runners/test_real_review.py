@@ -20,7 +20,8 @@ def test_a_review_of_a_document_passes(ci: str, lab: Lab, tmp_path: Path) -> Non
     kit = shlex.join(["env", *(f"{name}={value}" for name, value in variables.items()), sys.executable])
     script = f'#!/bin/sh\n[ "$1" = doctor ] || exec {kit} -m nomad_testkit "$@"\n'
     write_program(lab.folder / "installed/nomad-testkit", script)
-    checkout = lab.repository("platform", {}, "trunk")
+    # Unlike GitLab's own runner, gitlab-ci-local keeps files in the checkout.
+    checkout = lab.repository("platform", {".gitignore": ".gitlab-ci-local\n"}, "trunk")
     write_tutorial(checkout / "our infra")
     set_up(checkout / "our infra", ci)
     lab.push(checkout)

@@ -23,6 +23,7 @@ _RUNS_HERE = re.compile(r'"(shell-local|local-exec|ansible|external[\w-]*)"')
 _LEADS_OUT = re.compile(r"\.\./|file\(|\.(md|tf|nomad)")
 _HAS_A_NAME = re.compile(r"\w").search
 _LARGEST = 2**20
+_SPACE = "__space__"
 
 
 def configuration_of(example: str) -> str:
@@ -77,7 +78,10 @@ class Reach:
     def add_mentions(self, file: Path, cwd: Path) -> None:
         """Add only what one file mentions, except for the directories that hold the whole project."""
         text = re.sub(r"(?m)^ *(paths|paths-ignore|changes):.*(\n *- \S+$)*", "", _text_of(file))  # CI's triggers
-        places = self._places(filter(_HAS_A_NAME, paths_in(text)), file.parent, self.top, cwd)
+        for name in Path(os.path.relpath(cwd, self.top)).parts:
+            text = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", _as_one_word, text)
+        words = [word.replace(_SPACE, " ") for word in paths_in(text) if _HAS_A_NAME(word)]
+        places = self._places(words, file.parent, self.top, cwd)
         self._paths.update(place for place in places if not f"{cwd}/".startswith(place.rstrip("*/") + "/"))
 
     def _files(self, path: str) -> Iterator[tuple[Path, bool]]:
@@ -132,6 +136,11 @@ class Reach:
     @cached_property
     def _parents(self) -> set[str]:
         return {path[: end.start()] for path in self._paths for end in re.finditer("/", path)}
+
+
+def _as_one_word(folder: re.Match[str]) -> str:
+    """Hide the spaces in a directory's name: its first word alone would count as a mention of all its files."""
+    return folder[0].replace(" ", _SPACE)
 
 
 def _text_of(file: Path) -> str:

@@ -15,6 +15,7 @@ from nomad_testkit.nightly.project import read_project
 from nomad_testkit.nightly.request import Request
 from nomad_testkit.nightly.review import rule, tree
 from nomad_testkit.nightly.review.inputs import Change
+from nomad_testkit.nightly.review.reach import Reach
 from nomad_testkit.nightly.review.tree import Repository
 from nomad_testkit.results.result import id_of
 
@@ -128,6 +129,15 @@ def test_a_file_calls_for_everything_unless_it_is_known_not_to(files, names):
     save(dict.fromkeys(expected, "# new"))
     for each in (deleted, repository().rule):
         assert {name: " ".join(sorted(each.parts_with(name))) for name in expected} == expected
+
+
+@pytest.mark.parametrize("folder", ["ours", "our infra", "our own/nomad infra"])
+def test_a_workflow_that_enters_the_project_does_not_name_its_documents(folder):
+    save({"a.yml": f'working-directory: {folder}\npath: {folder}/nomad-artifacts\nrun: cat "{folder}/NOTES.md"'})
+    reach = Reach(Path.cwd())
+    reach.add_mentions(Path.cwd() / "a.yml", Path.cwd() / folder)
+    assert reach.names(f"{folder}/NOTES.md")
+    assert not reach.names(f"{folder}/README.md")
 
 
 def test_the_files_and_settings_that_call_for_a_build_are_listed():
