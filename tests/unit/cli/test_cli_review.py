@@ -159,6 +159,15 @@ def test_a_night_of_another_version_is_not_reused(nights, sessions, why):
     assert len(sessions.deployed) == 3
 
 
+def test_an_edit_during_a_night_does_not_count_as_tested(nights, sessions):
+    sessions.meanwhile = {"infra/boot.sh": "edited"}
+    nights.night(True)
+    sessions.meanwhile = {}
+    commit_all(Path())
+    review({"infra/boot.sh": "second"})
+    assert sessions.versions == ["first", "edited", "second"]
+
+
 def test_a_change_of_no_input_needs_nothing(nights, sessions):
     answer = review({"infra/README.md": "text", "pytest.ini": f"{INI}# a comment\n"})
     assert (answer["review"]["left_to_night"], sessions.deployed, nights.amis()) == (["everything"], [], nights.others)
