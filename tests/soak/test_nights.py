@@ -36,6 +36,15 @@ pytestmark = pytest.mark.extensive
 NIGHTS, SECONDS = 20, 2700
 HERE = Path(__file__).parent
 TEMPLATE = "packer/node.pkr.hcl"
+LAUNCH_HOOK = """\
+  initial_lifecycle_hook {
+    name                 = "joined"
+    lifecycle_transition = "autoscaling:EC2_INSTANCE_LAUNCHING"
+  }
+
+"""
+COMPLETE_LAUNCH = """
+    echo ${filebase64("${path.module}/complete_launch.py")} | base64 -d | PYTHONPATH=/opt/consul/bin python3 -"""
 
 
 @dataclass
@@ -85,13 +94,17 @@ class Repository:
 
     def terraform(self, *changes: tuple[str, str]) -> Path:
         """Copy the colocated configuration, with some changes of its main.tf."""
-        main = Path(shutil.copytree(HERE.parent / "terraform/colocated", self.project.folder / "infra")) / "main.tf"
-        text = main.read_text()
-        for old, new in changes:
-            assert old in text
-            text = text.replace(old, new)
-        main.write_text(text)
-        return main.parent
+        folder = Path(shutil.copytree(HERE.parent / "terraform/colocated", self.project.folder / "infra"))
+        edit(folder / "main.tf", *changes)
+        return folder
+
+
+def edit(file: Path, *changes: tuple[str, str]) -> None:
+    text = file.read_text()
+    for old, new in changes:
+        assert old in text
+        text = text.replace(old, new)
+    file.write_text(text)
 
 
 def zones(repository: Repository) -> None:
@@ -140,13 +153,20 @@ def encrypted(repository: Repository) -> None:
 
 
 def refresh(repository: Repository) -> None:
-    """Terraform's instance refreshes replace all hosts, whose clients drain themselves; with Vault."""
+    """Terraform's instance refreshes replace all hosts, with launch hooks and clients that drain themselves; Vault."""
     repository.bundled_image()
-    repository.terraform(
+    folder = repository.terraform(
         ("warmup            = 0", "warmup            = 30"),
-        ("= var.server_warmup", "= 45"),
-        ("--enable-raw-exec", "--enable-raw-exec --drain-at-scale-in=60"),
+        ("= var.server_warmup", "= 0"),
+        ("${var.num_servers}", f"${{var.num_servers}}{COMPLETE_LAUNCH} server"),
+        ("${var.node_class}", f"${{var.node_class}} --drain-at-scale-in=60{COMPLETE_LAUNCH} client"),
     )
+    edit(
+        folder / "group/main.tf",
+        ('"ec2:DescribeTags",', '"ec2:DescribeTags", "autoscaling:CompleteLifecycleAction",'),
+        ("  launch_template {", LAUNCH_HOOK + "  launch_template {"),
+    )
+    shutil.copy(HERE / "complete_launch.py", folder)
     repository.jobs("ingress", "vault")
     repository.settings("./infra")
 
