@@ -195,7 +195,7 @@ def test_a_night_leaves_production_alone(account: Account) -> None:
 
 @pytest.mark.parametrize("moment", ["build", "apply", "teardown"])
 def test_a_sweep_removes_all_that_a_lost_runner_left(account: Account, moment: str) -> None:
-    run = account.start("nightly", *FOR_TESTS)
+    run = account.start("nightly", "--verbose", *FOR_TESTS)
     if moment == "build":
         run.await_line("packer: Connected")
     else:
