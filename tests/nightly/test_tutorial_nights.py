@@ -81,7 +81,7 @@ def test_terraform_itself_rolls_out(
 
     first, second = (night(runner, is_green=True) for _ in range(2))
     assert second["from_ami"] == first["ami"]
-    assert f"with Terraform {version}" in runner.output
+    assert f"with Terraform {version}" in (runner.checkout / "nomad-artifacts/pytest.log").read_text()
     (rollout,) = [case for case in junit(runner, ".//testcase") if "replaces_the_old_one" in case.attrib["name"]]
     assert rollout.find("skipped") is None
 
