@@ -53,6 +53,7 @@ resource "aws_iam_instance_profile" "nomad" {
 
 resource "aws_launch_template" "nomad" {
   for_each               = local.agents
+  update_default_version = true
   image_id               = data.aws_ami.nomad[each.key].id
   instance_type          = "t3.small"
   vpc_security_group_ids = [aws_security_group.nomad.id]

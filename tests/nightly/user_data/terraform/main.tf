@@ -52,6 +52,7 @@ resource "aws_iam_instance_profile" "nomad" {
 
 resource "aws_launch_template" "nomad" {
   for_each               = local.agents
+  update_default_version = true
   image_id               = data.aws_ami.debian.id
   key_name               = var.key_name
   instance_type          = "t3.small"
