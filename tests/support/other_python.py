@@ -31,6 +31,9 @@ async def _install(version: str, folder: Path) -> None:
         ["conda-forge"], [f"python {version}.*"], virtual_packages=rattler.VirtualPackage.detect()
     )
     await rattler.install(packages, folder, show_progress=False)
+    # Python writes these anew, which the cache would take for damage.
+    for compiled in list(folder.rglob("*.pyc")):
+        compiled.unlink()
 
 
 if __name__ == "__main__":
