@@ -79,6 +79,7 @@ class Reach:
         """Add only what one file mentions, except for the directories that hold the whole project."""
         text = re.sub(r"(?m)^ *(paths|paths-ignore|changes):.*(\n *- \S+$)*", "", _text_of(file))  # CI's triggers
         for name in Path(os.path.relpath(cwd, self.top)).parts:
+            text = re.sub(rf"""(?<={re.escape(name)})["']/""", "/", text)  # as in "our infra"/NOTES.md
             text = re.sub(rf"(?<![\w.-]){re.escape(name)}(?![\w.-])", _as_one_word, text)
         words = [word.replace(_SPACE, " ") for word in paths_in(text) if _HAS_A_NAME(word)]
         places = self._places(words, file.parent, self.top, cwd)

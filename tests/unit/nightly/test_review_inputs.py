@@ -140,6 +140,14 @@ def test_a_workflow_that_enters_the_project_does_not_name_its_documents(folder):
     assert not reach.names(f"{folder}/README.md")
 
 
+@pytest.mark.parametrize("path", ['"our infra"/NOTES.md', "'our infra'/*.md", r"our\ infra/NOTES.md"])
+def test_a_script_may_quote_only_the_directory_of_a_document(path):
+    save({"a.sh": f"cat {path}"})
+    reach = Reach(Path.cwd())
+    reach.add_mentions(Path.cwd() / "a.sh", Path.cwd() / "our infra")
+    assert reach.names("our infra/NOTES.md")
+
+
 def test_the_files_and_settings_that_call_for_a_build_are_listed():
     on_main({"gone": "", "hidden": "", TEMPLATE: 'a = "ü docs/a b.md"'})
     git(Path(), "update-index", "--assume-unchanged", "hidden")
