@@ -5,7 +5,6 @@ import json
 import re
 import sqlite3
 
-import pytest
 from eventually import SECONDS
 from pytest_runs import Project
 
@@ -50,7 +49,6 @@ def test_demands_too_much(nomad_cluster):
 """
 
 
-@pytest.mark.quick
 def test_one_page_for_all_clusters_and_workers(project: Project) -> None:
     project.write(COLOCATED, "test_colocated.py")
     project.write(ENCRYPTED, "test_encrypted.py")
