@@ -76,35 +76,35 @@ def random_night(seed: int) -> Night:
 
 
 @pytest.fixture(scope="module")
-def nights() -> list[Night]:
+def seeded_nights() -> list[Night]:
     made = [random_night(seed) for seed in range(150)]
     assert 30 < sum(night.verdict().is_releasable for night in made) < 120
     return made
 
 
-def test_removing_a_result_never_makes_a_night_releasable(nights: list[Night]) -> None:
-    for night in nights:
+def test_removing_a_result_never_makes_a_night_releasable(seeded_nights: list[Night]) -> None:
+    for night in seeded_nights:
         for gone in night.tonight:
             rest = [one for one in night.tonight if one is not gone]
             assert not replace(night, tonight=rest).verdict().is_releasable, night.seed
 
 
-def test_a_worse_result_never_makes_a_night_releasable(nights: list[Night]) -> None:
-    for night in (night for night in nights if not night.verdict().is_releasable):
+def test_a_worse_result_never_makes_a_night_releasable(seeded_nights: list[Night]) -> None:
+    for night in (night for night in seeded_nights if not night.verdict().is_releasable):
         for chosen in night.tonight:
             for outcome in WORSE[chosen.outcome]:
                 worse = [replace(one, outcome=outcome) if one is chosen else one for one in night.tonight]
                 assert not replace(night, tonight=worse).verdict().is_releasable, night.seed
 
 
-def test_one_night_reports_all_that_has_to_be_accepted(nights: list[Night]) -> None:
-    for night in nights:
+def test_one_night_reports_all_that_has_to_be_accepted(seeded_nights: list[Night]) -> None:
+    for night in seeded_nights:
         more = [*night.acceptances, *accept(night.verdict().failures)]
         assert replace(night, acceptances=more).verdict().is_releasable, night.seed
 
 
-def test_each_acceptance_is_needed_with_its_subject_value_and_date(nights: list[Night]) -> None:
-    for night in nights:
+def test_each_acceptance_is_needed_with_its_subject_value_and_date(seeded_nights: list[Night]) -> None:
+    for night in seeded_nights:
         for chosen in night.acceptances:
             others = [one for one in night.acceptances if one is not chosen]
             expired = replace(chosen, until=TODAY - timedelta(1))
@@ -114,8 +114,8 @@ def test_each_acceptance_is_needed_with_its_subject_value_and_date(nights: list[
                 assert [*verdict.spent, *verdict.expired] == [instead], night.seed
 
 
-def test_order_wording_and_repetition_change_no_failure(nights: list[Night]) -> None:
-    for night in nights:
+def test_order_wording_and_repetition_change_no_failure(seeded_nights: list[Night]) -> None:
+    for night in seeded_nights:
         other = [replace(one, cause="other words", hosts=("web-7",)) for one in reversed(night.tonight * 2)]
         first, second = (
             sorted(one.id for one in each.verdict().failures) for each in (night, replace(night, tonight=other))
@@ -123,8 +123,8 @@ def test_order_wording_and_repetition_change_no_failure(nights: list[Night]) -> 
         assert first == second == sorted(set(first)), night.seed
 
 
-def test_a_releasable_night_can_follow_itself(nights: list[Night]) -> None:
-    for night in (night for night in nights if night.verdict().is_releasable):
+def test_a_releasable_night_can_follow_itself(seeded_nights: list[Night]) -> None:
+    for night in (night for night in seeded_nights if night.verdict().is_releasable):
         assert replace(night, earlier=list(night.verdict().remembered)).verdict().is_releasable, night.seed
 
 
