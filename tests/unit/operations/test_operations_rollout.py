@@ -112,7 +112,6 @@ def scene(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Scene]:
         monkeypatch.setattr(replacement, "await_new_hosts", made.await_new_hosts)
         monkeypatch.setattr(replacement, "await_leader", lambda cluster, _: _leader(cluster))
         monkeypatch.setattr(replacement.Replacer, "settle", lambda self: self.cluster.refresh())
-        monkeypatch.setattr("nomad_testkit.cluster.steps.has_listeners", lambda: False)
         yield made
 
 
