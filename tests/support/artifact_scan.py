@@ -67,12 +67,18 @@ class Witness:
         while not self._over.wait(_SECONDS):
             self.look()
 
+    def _states_of_projects(self) -> Iterator[Path]:
+        """List the state folders within tests. With thousands of tests, a glob would take a tenth of a processor."""
+        with suppress(FileNotFoundError):
+            for folder in (self._temporary, *self._temporary.glob("popen-*")):
+                states = (f"{folder}/{name}/state" for name in os.listdir(folder))  # noqa: PTH208
+                yield from (Path(state) for state in states if os.access(f"{state}/runs", os.F_OK))
+
     def look(self) -> None:
         """Read the current secrets; files may disappear meanwhile."""
         runs = "runs/*/secrets/*"
         places = [(self._state, runs), (Path("/run/nomad-testkit"), "cloud-*/secret-access-key")]
-        # The projects within tests, those of workers too.
-        places += [(self._temporary, f"{at}/state/{runs}") for at in ("*", "popen-*/*")]
+        places += [(state, runs) for state in self._states_of_projects()]
         paths: list[Path] = []
         for folder, pattern in places:
             with suppress(FileNotFoundError):  # Python 3.11 raises it for a folder that is removed during the search

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from artifact_scan import Witness
 
 SUPPORT = Path(__file__).parents[1] / "support"
 PLANTING = """
@@ -64,3 +65,13 @@ def test_a_suite_that_prints_a_secret_fails_too(line: str, status: int, tmp_path
     assert done.returncode == status, done.stdout + done.stderr
     assert ("time_limit: a secret in the output: 2: token=(hidden)" in done.stdout) == bool(status)
     assert passes.exists() == (status == 0)
+
+
+@pytest.mark.parametrize("state", ["state", "temporary/test_a0/state", "temporary/popen-gw1/test_a0/state"])
+def test_the_secrets_of_runs_are_collected_also_within_tests(state: str, tmp_path: Path) -> None:
+    secret = secrets.token_hex(12)
+    (folder := tmp_path / state / "runs/nt-1/secrets").mkdir(parents=True)
+    (folder / "token").write_text(secret)
+    witness = Witness(tmp_path / "state", tmp_path / "temporary")
+    witness.look()
+    assert secret in witness.values
