@@ -103,7 +103,8 @@ add a row to REWORDED in results/coverage.py; further lines and the remedy are f
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-def test_acceptances_still_match(family: str) -> None:
+def test_acceptances_still_match(family: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nomad_testkit.checks.raft.LEASE_SECONDS", 0.0)  # a recording does not change
     today = failures_in(family)
     assert any(today.values())
     unmatched = []
