@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from release_keys import SigningKeys
 
 BaseServer.serve_forever.__defaults__ = (0.01,)  # so that they notice at once when they are to end
+gc.set_threshold(50_000)  # the default spends a seventh of the time on searching moto's models and the list of tests
 
 
 HIDDEN = {*programs.OPTIONAL, *programs.NEEDED_WITH_GO}
@@ -40,6 +42,12 @@ HIDDEN |= {
     "vault",
 }
 """What a fresh machine may lack, and what would install it."""
+
+
+def pytest_collection_finish() -> None:
+    """Spare the garbage collector what stays until the end: each pytest session within a test runs it several times."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(scope="session")
