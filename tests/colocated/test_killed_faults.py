@@ -89,6 +89,7 @@ import pytest
 
 from nomad_testkit.checks import Leader, NodesReady
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.wait import Ok, Pending, wait_until
 
 
 LARGE = "x" * 60_000
@@ -107,6 +108,15 @@ def value_of(host, agent, key):
     return host.nomad.get(f"/v1/var/{key}")["Items"]["value"]
 
 
+def refusal_for_lack_of_space(host, agent, since):
+    # The fault has just restarted the agent, which also refuses writes until it listens and leads.
+    with pytest.raises(AgentApiError) as refused:
+        for _ in range(100):
+            put(host, agent, "large", LARGE)
+    told = host.run(f"journalctl -u {agent} --since @{since}", sudo=True).stdout
+    return Ok(None) if "no space left on device" in told else Pending(str(refused.value))
+
+
 @pytest.mark.parametrize("agent", ["consul", "nomad"])
 def test_an_agent_has_no_room(agent, nomad_cluster, nomad_faults):
     server = nomad_cluster.servers[0]
@@ -121,11 +131,7 @@ def test_an_agent_has_no_room(agent, nomad_cluster, nomad_faults):
     with nomad_faults.fill_disk(server, folder):
         written = server.run(f"sudo -u $(stat -c %U {folder}) cp /etc/hostname {folder}/more", check=False)
         assert "No space left on device" in written.stderr
-        with pytest.raises(AgentApiError):
-            for _ in range(100):
-                put(server, agent, "large", LARGE)
-        told = server.run(f"journalctl -u {agent} --since @{since}", sudo=True).stdout
-        assert "no space left on device" in told
+        wait_until("a write to fail for lack of space", lambda: refusal_for_lack_of_space(server, agent, since))
     nomad_cluster.require(Leader(), NodesReady(1), within=240)
     assert server.run(f"stat -f -c %b {folder}").stdout == disk
     assert "fault" not in server.run("mount; ls /run; sudo ls " + folder).stdout
