@@ -23,15 +23,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def tier_of(item: pytest.Item) -> str:
     """Return the tier of a test's marker. The faults run on two topologies, and the second is extensive.
 
-    Tests without hosts are quick, except those that run whole pytest sessions or nights. Of a suite's other tests, the
-    second tier has those that `main` in suites.toml names.
+    Unmarked tests without hosts are quick, unless they run whole pytest sessions or nights. Of a suite's other tests,
+    the second tier has those that `main` in suites.toml names.
     """
     marks = {mark.name for mark in item.iter_markers()}
     topology = item.callspec.params.get("nomad_topology") if hasattr(item, "callspec") else None
     if "extensive" in marks or ("faults" in marks and topology == "separate"):
         return "extensive"
     if {HERE / "unit", HERE / "releases"} & set(item.path.parents):
-        return "integration" if {"pytester", "nights"} & set(getattr(item, "fixturenames", ())) else "quick"
+        runs_sessions = {"pytester", "nights"} & set(getattr(item, "fixturenames", ()))
+        return "integration" if runs_sessions or "integration" in marks else "quick"
     if "quick" in marks:
         return "quick"
     main = item.config.getoption("main", None) or [""]

@@ -5,6 +5,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.integration
+
 NIGHT = """
 from nomad_testkit.interrupts import termination_raises
 from nomad_testkit.nightly.session.suites import run_session

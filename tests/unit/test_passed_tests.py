@@ -9,6 +9,8 @@ from pathlib import Path
 import passed_tests
 import pytest
 
+pytestmark = pytest.mark.extensive
+
 Run = Callable[..., tuple[str, bool]]
 TESTS = """
 import os, pytest

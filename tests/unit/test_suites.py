@@ -45,6 +45,7 @@ def test_a_release_needs_the_tests() -> None:
 
 
 @pytest.mark.parametrize(("last", "status"), [("true", 0), ("false", 1)])
+@pytest.mark.integration
 def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str, status: int) -> None:
     (tmp_path / "support").mkdir()
     for name in ("suites.py", "time_limit.py", "give_way.py", "artifact_scan.py"):
@@ -61,6 +62,7 @@ def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str
 
 
 @pytest.mark.parametrize(("options", "topology"), [((), "colocated"), (("-m", "separate"), "separate")])
+@pytest.mark.integration
 def test_pytest_in_a_checkout_selects_only_the_bundled_suite(options: tuple[str, ...], topology: str) -> None:
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--collect-only", "-q", *options]
     tests = [line for line in subprocess.check_output(command, cwd=ROOT, text=True).splitlines() if "::" in line]

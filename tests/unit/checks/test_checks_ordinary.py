@@ -20,6 +20,8 @@ from nomad_testkit.cluster.state import state_of
 from nomad_testkit.targets.connected import credentials
 from nomad_testkit.wait import Ok
 
+pytestmark = pytest.mark.integration
+
 Change = Callable[[MockCluster], object]
 
 

@@ -17,6 +17,8 @@ from nomad_testkit.onboarding.obstacles import night
 from nomad_testkit.onboarding.obstacles.review import Review
 from nomad_testkit.settings.ini_files import IniFiles
 
+pytestmark = pytest.mark.integration
+
 GITHUB, GITLAB, MAIN = Path(".github/workflows/nomad.yml"), Path(".gitlab/nomad.yml"), ".gitlab-ci.yml"
 REMOTE = "include: [{project: ops/ci, file: a.yml}]\n"
 

@@ -26,6 +26,8 @@ from nomad_testkit.targets.aws.policy import policy_text
 from nomad_testkit.targets.base import find_image, snapshots_of
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
+pytestmark = pytest.mark.integration
+
 NUMBERS = count()
 WRITES = ("CreateTags", "DeleteTags", "CopyImage", "PutParameter")
 

@@ -41,6 +41,7 @@ def contents(folder: Path) -> dict[str, str]:
 @pytest.mark.parametrize("way", ["absolute", "relative"])
 @pytest.mark.parametrize("link", sorted(set(LINKS)))
 @pytest.mark.parametrize("there", [True, False], ids=["leads somewhere in the image", "leads nowhere"])
+@pytest.mark.integration
 def test_no_link_leads_out_of_an_image(link: str, way: str, there: bool, image: Path, victim: Path) -> None:
     for name in {str(victim), f"{victim}/{link}"} if there else ():
         (image / name.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)

@@ -26,6 +26,8 @@ from nomad_testkit.ec2.api import later_services
 from nomad_testkit.ec2.aws_services import SERVICES
 from nomad_testkit.ec2.stand_in import StandIn
 
+pytestmark = pytest.mark.integration
+
 CBOR = "smithy-rpc-v2-cbor"
 LISTINGS = {
     "ssm": ("ssm", "describe_parameters"),

@@ -17,6 +17,8 @@ from nomad_testkit.sweep.tag_search import Scope
 from nomad_testkit.targets.aws.policy import policy_file
 from nomad_testkit.wait import Deadline
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def left(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Leftovers:

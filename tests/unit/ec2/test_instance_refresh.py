@@ -11,6 +11,8 @@ from eventually import eventually
 
 from nomad_testkit.ec2.api import instance_refresh
 
+pytestmark = pytest.mark.integration
+
 GROUP = {"AutoScalingGroupName": "group"}
 HOUR = 3600
 

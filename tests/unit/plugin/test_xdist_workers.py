@@ -23,6 +23,8 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Pending
 
+pytestmark = pytest.mark.integration
+
 WORKER = """
 import sys
 import time

@@ -25,6 +25,8 @@ from nomad_testkit.sweep.lost_runs import LostRun, destroy_lost, find_lost
 from nomad_testkit.targets.aws import account
 from nomad_testkit.wait import Deadline
 
+pytestmark = pytest.mark.integration
+
 NEAR, FAR = "us-east-1", "eu-west-1"
 REGIONS: dict[str, Client] = {region: partial(make_client, region=region) for region in (NEAR, FAR)}
 AGE = timedelta(hours=6)

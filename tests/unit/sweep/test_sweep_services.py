@@ -23,6 +23,8 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep.lost_runs import find_lost
 from nomad_testkit.targets.aws import account
 
+pytestmark = pytest.mark.integration
+
 ARN = "arn:aws:{}:us-east-1:123456789012:{}".format
 DENIED = refusal("AccessDeniedException", "no policy allows it")
 

@@ -20,7 +20,7 @@ from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.account import AwsSession
 
-pytestmark = pytest.mark.usefixtures("aws_user")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
 
 
 @pytest.fixture(scope="module", autouse=True)

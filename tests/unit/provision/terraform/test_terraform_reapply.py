@@ -41,6 +41,8 @@ from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.targets.base import default_network, instances
 from nomad_testkit.wait import Deadline, Ok, wait_until
 
+pytestmark = pytest.mark.integration
+
 SECRET = "nobody-is-to-see-this"
 MAIN = """
 variable "golden" {}
