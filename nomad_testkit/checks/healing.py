@@ -15,7 +15,7 @@ from nomad_testkit.cluster.check import UNNAMED, Answer, Check, ClusterView, Una
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
+from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_behind, why_it_waits
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -310,6 +310,9 @@ class DeploymentSucceeds(JobCheck):
     def judge(self, observed: JobView) -> Verdict:
         waiting, hopeless, found = [], [], ""
         for answer in observed.answers:
+            if not self.deployment and (behind := why_behind(answer.value.version, observed.version)):
+                waiting.append(f"{answer.host}: it {behind}")
+                continue
             state = self._find(answer.value, observed.version)
             if state is None:
                 waiting.append(f"{answer.host} does not know it")

@@ -17,7 +17,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.jobs.demands import unavailable
-from nomad_testkit.jobs.deployments import why_failed, why_it_waits
+from nomad_testkit.jobs.deployments import why_behind, why_failed, why_it_waits
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -93,6 +93,8 @@ def judge_state(
     says why clients may come for what waits for room. The groups and counts are those of the current version, also if
     somebody has changed them since the submission.
     """
+    if behind := why_behind(state.version, asked_version):
+        return Pending(behind)
     if state.launches:
         return Broken(f"is {state.launches}: it has no allocations of its own, but starts jobs (Job.children) that do")
     if failed := why_failed(state.deployments, state.version, asked_version):

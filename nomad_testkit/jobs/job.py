@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, Cause, JobError, UsageError, WaitTimeout, near_miss, stable
 from nomad_testkit.jobs import changes
 from nomad_testkit.jobs.allocation import GONE, Allocation, HostFinder, started_tasks
@@ -142,7 +143,7 @@ class Job(BaseJob):
         with explaining(self, f"update {self.id}"):
             spec = self._as_new_version(inputs.parsed(self.nomad))
             self.nomad.register(spec)
-            self._note_version(spec, self.nomad.job(self.id)["Version"], inputs.located())
+            self._note_version(spec, self._last_submitted()["Version"], inputs.located())
         self._crashes.note_update()
 
     def revert(self, version: int | None = None) -> None:
@@ -154,7 +155,7 @@ class Job(BaseJob):
                 raise UsageError(f"cannot revert {self.id}: expected an earlier version, 0 or more; found {version!r}")
             self._before_new_version(None)
             self.nomad.revert_job(self.id, version)
-            stored = self.nomad.job(self.id)
+            stored = self._last_submitted()
         self._note_version(stored, stored["Version"], self._inputs.get(version))
         self._crashes.note_update()
 
@@ -232,6 +233,11 @@ class Job(BaseJob):
             if suffix:
                 isolate(spec, self.original_id, self.nomad, suffix, own=[name for name, _ in services_of(self.spec)])
         return spec | {"Namespace": self.namespace}
+
+    def _last_submitted(self) -> Json:
+        """Return the highest version. A deployment that has just ended may have made its own the current one again."""
+        versions: list[Json] = self.nomad.get(f"/v1/job/{in_path(self.id)}/versions")["Versions"]
+        return max(versions, key=lambda one: int(one["Version"]))
 
     def _note_version(self, spec: Json, version: int, inputs: JobInputs | None) -> None:
         self.spec, self._version = spec, version

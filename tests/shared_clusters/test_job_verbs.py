@@ -15,6 +15,7 @@ from own_jobs import NO_SECOND_TRY, hcl
 from nomad_testkit import Allocation, Cluster, Job, wait_until
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, DeploymentSucceeds
+from nomad_testkit.checks.scheduling import JobCheck
 from nomad_testkit.errors import CheckFailed, CommandFailed, JobError, UsageError, WaitTimeout, full_message
 from nomad_testkit.jobs.probes import MESSAGE, probe_job
 
@@ -150,21 +151,49 @@ def test_checks_follow_each_change(nomad_cluster: Cluster, space: str, tmp_path:
         nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
         assert words(job) == list(expected)
 
+    def await_deployment() -> None:
+        """Nomad can lose a version that is submitted just as the last one becomes stable; see the next test."""
+        nomad_cluster.require(DeploymentSucceeds(job), within=SECONDS)
+
     with nomad_cluster.submitted(SERVICE, space=space) as job:
         require("one")
+        await_deployment()
         job.nomad.register(job.spec | {"TaskGroups": [job.spec["TaskGroups"][0] | {"Count": 2}]})
         require("one", "one")
+        await_deployment()
         job.update(count=1, word="two")
         require("two")
         job.scale(2)  # while the deployment may still run
         require("two", "two")
+        await_deployment()
         job.revert(0)
         require("one")
         job.scale(2)
         (tmp_path / "next.nomad.hcl").write_text(SERVICE.replace('default = "one"', 'default = "next"'))
+        await_deployment()
         job.update(tmp_path / "next.nomad.hcl")
         require("next")
         assert nomad_cluster.job(job.id, namespace=space).version == job.version == 6
+
+
+@pytest.mark.parametrize("check", [AllocationsRunning, DeploymentSucceeds])
+def test_a_version_that_nomad_has_lost_is_no_success(
+    nomad_cluster: Cluster, space: str, monkeypatch: pytest.MonkeyPatch, check: type[JobCheck]
+) -> None:
+    """Changing the stability of an earlier version makes it the current one again, as a late deployment does."""
+    with nomad_cluster.submitted(SERVICE, space=space, canary=1) as job:
+        nomad_cluster.require(DeploymentSucceeds(job), within=SECONDS)
+        register = job.nomad.register
+
+        def register_and_lose(spec: dict[str, object]) -> None:
+            register(spec)
+            job.nomad.put(f"/v1/job/{job.id}/stable", {"JobID": job.id, "JobVersion": 0, "Stable": False})
+
+        monkeypatch.setattr(job.nomad, "register", register_and_lose)
+        job.update(word="two")
+        assert job.nomad.job(job.id)["Version"] == 0
+        with pytest.raises(CheckFailed, match="is at version 0, although version 1 was submitted"):
+            nomad_cluster.require(check(job), within=1)
 
 
 def test_a_canary_is_promoted_and_a_bad_one_is_reverted(nomad_cluster: Cluster, space: str) -> None:

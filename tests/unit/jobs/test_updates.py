@@ -43,6 +43,7 @@ def nomad() -> Mock:
     made.in_namespace.return_value = made
     made.parse, made.register, made.scale_job = parse, register, scale
     made.job = made.find_job = lambda job_id: made.stored
+    made.get = lambda path: {"Versions": [made.stored]}
     return made
 
 
