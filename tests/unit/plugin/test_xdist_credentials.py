@@ -12,7 +12,7 @@ from aws_user import ACCOUNT, AMI, REGION, SOURCE
 from mfa_terminal import PROFILE, create_role, with_mfa_code
 from scripted_aws import Call, ec2_error, scripted_aws
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
+pytestmark = [pytest.mark.extensive, pytest.mark.usefixtures("aws_user")]
 
 TESTS = """
 import os
