@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
-from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, Cause, JobError, UsageError, WaitTimeout, near_miss, stable
 from nomad_testkit.jobs import changes
 from nomad_testkit.jobs.allocation import GONE, Allocation, HostFinder, started_tasks
@@ -236,7 +236,7 @@ class Job(BaseJob):
 
     def _last_submitted(self) -> Json:
         """Return the highest version. A deployment that has just ended may have made its own the current one again."""
-        versions: list[Json] = self.nomad.get(f"/v1/job/{in_path(self.id)}/versions")["Versions"]
+        versions: list[Json] = self.nomad.get(f"/v1/job/{quote(self.id, safe='')}/versions")["Versions"]
         return max(versions, key=lambda one: int(one["Version"]))
 
     def _note_version(self, spec: Json, version: int, inputs: JobInputs | None) -> None:
