@@ -15,7 +15,8 @@ from nomad_testkit.cluster.check import UNNAMED, Answer, Check, ClusterView, Una
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_behind, why_it_waits
+from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
+from nomad_testkit.jobs.versions import why_behind
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.wait import Broken, Ok, Pending
 

@@ -17,8 +17,9 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.jobs.demands import unavailable
-from nomad_testkit.jobs.deployments import why_behind, why_failed, why_it_waits
+from nomad_testkit.jobs.deployments import why_failed, why_it_waits
 from nomad_testkit.jobs.job import Job
+from nomad_testkit.jobs.versions import expected_version, why_behind
 from nomad_testkit.wait import Broken, Ok, Pending
 
 __all__ = ["AllocationsRunning", "BatchCompleted", "JobState", "JobView", "Spread"]
@@ -57,7 +58,11 @@ def observe_job(cluster: ClusterView, job: Job, *, autoscaled: bool = False) -> 
     if any(lacks_room(answer.value.decisive) for answer in answers):
         # A user's own ClusterView need not know.
         growth = "an autoscaler may add clients" if autoscaled else getattr(cluster, "growth", str)()
-    return JobView(job.id, answers, job.version, growth, has_consul=not unmet(cluster, "consul"))
+    version = job.version
+    if answers:
+        lowest = min(answer.value.version for answer in answers)
+        version = expected_version(cluster.nomad_servers[0].nomad, job, lowest)
+    return JobView(job.id, answers, version, growth, has_consul=not unmet(cluster, "consul"))
 
 
 def on_hosts(cluster: ClusterView, view: JobView, keep: Sequence[str] = ()) -> JobView:

@@ -31,6 +31,7 @@ from nomad_testkit.jobs.files import Text
 from nomad_testkit.jobs.job import Job, parse
 from nomad_testkit.jobs.owner import SUBMITTED
 from nomad_testkit.jobs.task_output import note_failed_tasks
+from nomad_testkit.jobs.versions import submitted_version
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -127,7 +128,7 @@ def run(
         if not (detach or not registered.get("EvalID")):  # a periodic or parameterized job has none
             try:
                 deadline = Deadline.after(timeout)
-                _await(submitted, deadline, chosen, cluster)
+                _await(submitted, submitted_version(submitted, registered)["Version"], deadline, chosen, cluster)
                 _prove(submitted, deadline, cluster)
             except (BrokenError, CheckFailed, WaitTimeout) as error:
                 note_failed_tasks(error, submitted)
@@ -299,20 +300,18 @@ def stop(job_id: str, name: str | None, namespace: str | None, purge: bool, as_j
     answer(facts, f"{job_id}{where} is stopped", as_json=as_json)
 
 
-def _await(submitted: Job, deadline: Deadline, run: Run, cluster: Cluster) -> None:
+def _await(submitted: Job, version: int, deadline: Deadline, run: Run, cluster: Cluster) -> None:
     from nomad_testkit.checks.job_state import Goal
     from nomad_testkit.checks.placement import lacks_room
     from nomad_testkit.checks.scheduling import judge_state
 
     goal: Goal = "complete" if submitted.spec["Type"] in _FINITE else "running"
-    version: list[int] = []
     has_consul = cluster.has("consul")
 
     def probe() -> Verdict:
         state = _state(run, cluster, submitted)
-        version.append(state.version)  # the first one is the version that was just submitted
         growth = cluster.growth() if lacks_room(state.decisive) else ""
-        verdict = judge_state(state, goal, asked_version=version[0], growth=growth, has_consul=has_consul)
+        verdict = judge_state(state, goal, asked_version=version, growth=growth, has_consul=has_consul)
         # Tasks that fail soon after their start run for a moment, too.
         return (
             _still_deploying(state, partial(_faults, cluster, submitted)) if isinstance(verdict, Ok) else None

@@ -10,6 +10,7 @@ from nomad_testkit.jobs.base import BaseJob, has_due_evaluation
 from nomad_testkit.jobs.crashes import CrashWatch
 from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
 from nomad_testkit.jobs.failures import explaining, job_error
+from nomad_testkit.jobs.versions import expected_version, why_behind
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, pending_on, wait_until
 
 T = TypeVar("T")
@@ -45,20 +46,19 @@ def promote(job: BaseJob, within: float | Deadline) -> None:
     _when_ready(job, f"promote {job.id}", attempt, within)
 
 
-def scale(job: BaseJob, group: str, count: int, within: float | Deadline, crashes: CrashWatch) -> None:
-    """Set the count of a group once no deployment is in progress; Nomad refuses it before."""
+def scale(job: BaseJob, group: str, count: int, within: float | Deadline, crashes: CrashWatch) -> dict[str, Any]:
+    """Set the count of a group and return Nomad's answer. Nomad refuses this until no deployment is in progress."""
 
-    def attempt() -> Ok[None] | Pending | Broken:
+    def attempt() -> Ok[dict[str, Any]] | Pending | Broken:
         crashes.save_crash()
         try:
-            job.nomad.scale_job(job.id, group, count)
+            return Ok(job.nomad.scale_job(job.id, group, count))
         except AgentApiError as error:
             if _BLOCKED not in error.message:
                 raise
             return _why_blocked(job)
-        return Ok(None)
 
-    _when_ready(job, f"scale group {group} of {job.id} to {count}", attempt, within)
+    return _when_ready(job, f"scale group {group} of {job.id} to {count}", attempt, within)
 
 
 def _why_blocked(job: BaseJob) -> Pending | Broken:
@@ -98,6 +98,8 @@ def _deployment(job: BaseJob) -> Ok[Deployment] | Pending | Broken:
     # Before the deployments: the scheduler may create one, and finish, between the two requests.
     is_scheduled = not has_due_evaluation(job.evaluations())
     stored = job.nomad.job(job.id)
+    if behind := why_behind(stored["Version"], expected_version(job.nomad, job, stored["Version"])):
+        return Broken(f"it {behind}")
     deployments = [Deployment.parse(row) for row in job.nomad.job_deployments(job.id)]
     if found := deployment_of(deployments, stored["Version"], job.version):
         return Ok(found)

@@ -111,16 +111,6 @@ def why_failed(deployments: Sequence[Deployment], version: int, asked: int | Non
     return None
 
 
-def why_behind(version: int, asked: int | None) -> str | None:
-    """Explain that a server has an earlier version of a job than the submitted one, which says nothing about that."""
-    if asked is None or version >= asked:
-        return None
-    return (
-        f"is at version {version}, although version {asked} was submitted; Nomad can lose an update that arrives just "
-        "as a deployment ends, so wait for the deployment before an update"
-    )
-
-
 def why_it_waits(deployments: Sequence[Deployment], version: int, running: Sequence[str]) -> str | None:
     """Describe what only a person can end: a pause, or canaries to promote. `running` lists allocation ids."""
     for deployment in deployments:

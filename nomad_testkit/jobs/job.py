@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 from nomad_testkit.errors import AgentApiError, Cause, JobError, UsageError, WaitTimeout, near_miss, stable
 from nomad_testkit.jobs import changes
@@ -25,6 +24,7 @@ from nomad_testkit.jobs.parsing import parse as parse
 from nomad_testkit.jobs.services import services_of
 from nomad_testkit.jobs.stopping import SUBMISSION, Stop, submission_of
 from nomad_testkit.jobs.task_output import note_failed_tasks
+from nomad_testkit.jobs.versions import submitted_version
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
@@ -142,8 +142,8 @@ class Job(BaseJob):
         self._before_new_version(may_crash)
         with explaining(self, f"update {self.id}"):
             spec = self._as_new_version(inputs.parsed(self.nomad))
-            self.nomad.register(spec)
-            self._note_version(spec, self._last_submitted()["Version"], inputs.located())
+            stored = submitted_version(self, self.nomad.register(spec))
+            self._note_version(spec, stored["Version"], inputs.located())
         self._crashes.note_update()
 
     def revert(self, version: int | None = None) -> None:
@@ -154,8 +154,7 @@ class Job(BaseJob):
             if type(version) is not int or version < 0:
                 raise UsageError(f"cannot revert {self.id}: expected an earlier version, 0 or more; found {version!r}")
             self._before_new_version(None)
-            self.nomad.revert_job(self.id, version)
-            stored = self._last_submitted()
+            stored = submitted_version(self, self.nomad.revert_job(self.id, version))
         self._note_version(stored, stored["Version"], self._inputs.get(version))
         self._crashes.note_update()
 
@@ -167,9 +166,9 @@ class Job(BaseJob):
         __tracebackhide__ = True
         check_count(count)
         for name in self._chosen_groups(group):
-            changes.scale(self, name, count, within, self._crashes)
+            answer = changes.scale(self, name, count, within, self._crashes)
             with explaining(self, f"read {self.id}"):
-                stored = self.nomad.job(self.id)
+                stored = submitted_version(self, answer)
             inputs = self._inputs.get(self.version)
             scaled = inputs and replace(inputs, scaled={**inputs.scaled, name: count})
             self._note_version(stored, stored["Version"], scaled)
@@ -233,11 +232,6 @@ class Job(BaseJob):
             if suffix:
                 isolate(spec, self.original_id, self.nomad, suffix, own=[name for name, _ in services_of(self.spec)])
         return spec | {"Namespace": self.namespace}
-
-    def _last_submitted(self) -> Json:
-        """Return the highest version. A deployment that has just ended may have made its own the current one again."""
-        versions: list[Json] = self.nomad.get(f"/v1/job/{quote(self.id, safe='')}/versions")["Versions"]
-        return max(versions, key=lambda one: int(one["Version"]))
 
     def _note_version(self, spec: Json, version: int, inputs: JobInputs | None) -> None:
         self.spec, self._version = spec, version

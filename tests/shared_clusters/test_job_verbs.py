@@ -4,18 +4,19 @@ import copy
 import json
 import re
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from command_line import call
 from eventually import SECONDS
+from lost_versions import lose_after
 from own_jobs import NO_SECOND_TRY, hcl
 
 from nomad_testkit import Allocation, Cluster, Job, wait_until
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, DeploymentSucceeds
-from nomad_testkit.checks.scheduling import JobCheck
 from nomad_testkit.errors import CheckFailed, CommandFailed, JobError, UsageError, WaitTimeout, full_message
 from nomad_testkit.jobs.probes import MESSAGE, probe_job
 
@@ -146,6 +147,16 @@ def test_an_allocation_is_an_object_and_a_dictionary(nomad_cluster: Cluster, spa
         job.update(word="two")
 
 
+@pytest.fixture
+def updated(nomad_cluster: Cluster, space: str) -> Iterator[Job]:
+    """A job whose version 1 is deployed."""
+    with nomad_cluster.submitted(SERVICE, space=space) as job:
+        nomad_cluster.require(DeploymentSucceeds(job), within=SECONDS)
+        job.update(word="two")
+        nomad_cluster.require(DeploymentSucceeds(job), within=SECONDS)
+        yield job
+
+
 def test_checks_follow_each_change(nomad_cluster: Cluster, space: str, tmp_path: Path) -> None:
     def require(*expected: str) -> None:
         nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
@@ -176,24 +187,56 @@ def test_checks_follow_each_change(nomad_cluster: Cluster, space: str, tmp_path:
         assert nomad_cluster.job(job.id, namespace=space).version == job.version == 6
 
 
-@pytest.mark.parametrize("check", [AllocationsRunning, DeploymentSucceeds])
+@pytest.mark.parametrize(
+    ("request_name", "change"),
+    [
+        pytest.param("register", lambda job: job.update(count=2), id="update"),
+        pytest.param("revert_job", lambda job: job.revert(0), id="revert", marks=pytest.mark.extensive),
+        pytest.param("scale_job", lambda job: job.scale(2), id="scale", marks=pytest.mark.extensive),
+    ],
+)
 def test_a_version_that_nomad_has_lost_is_no_success(
-    nomad_cluster: Cluster, space: str, monkeypatch: pytest.MonkeyPatch, check: type[JobCheck]
+    nomad_cluster: Cluster,
+    updated: Job,
+    monkeypatch: pytest.MonkeyPatch,
+    request_name: str,
+    change: Callable[[Job], None],
 ) -> None:
-    """Changing the stability of an earlier version makes it the current one again, as a late deployment does."""
-    with nomad_cluster.submitted(SERVICE, space=space, canary=1) as job:
-        nomad_cluster.require(DeploymentSucceeds(job), within=SECONDS)
-        register = job.nomad.register
+    lose_after(monkeypatch, request_name, updated.id, back_to=1)
+    change(updated)
+    assert updated.nomad.job(updated.id)["Version"] == 1
+    lost = "is at version 1, although version 2 was submitted"
+    for check in (AllocationsRunning, DeploymentSucceeds):
+        with pytest.raises(CheckFailed, match=lost):
+            nomad_cluster.require(check(updated), within=1)
+    for verb in (updated.deployment, updated.promote):
+        with pytest.raises(JobError, match=lost):
+            verb()
 
-        def register_and_lose(spec: dict[str, object]) -> None:
-            register(spec)
-            job.nomad.put(f"/v1/job/{job.id}/stable", {"JobID": job.id, "JobVersion": 0, "Stable": False})
+    monkeypatch.undo()
+    updated.update(count=1, word="two")  # what Nomad has, so it stores no version, and the lost one stays the highest
+    assert updated.version == 1
 
-        monkeypatch.setattr(job.nomad, "register", register_and_lose)
-        job.update(word="two")
-        assert job.nomad.job(job.id)["Version"] == 0
-        with pytest.raises(CheckFailed, match="is at version 0, although version 1 was submitted"):
-            nomad_cluster.require(check(job), within=1)
+
+@pytest.mark.extensive
+def test_job_run_fails_if_nomad_loses_its_version(
+    nomad_cluster: Cluster, updated: Job, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    file = tmp_path / "next.json"
+    file.write_text(json.dumps({"Job": updated.spec | {"Priority": 60}}))
+    lose_after(monkeypatch, "register", updated.id, back_to=1)
+    result = call("job", "run", str(file), "--name", nomad_cluster.run_id, "--timeout", "5")
+    assert result.exit_code == 1, result.output
+    assert "is at version 1, although version 2 was submitted" in result.output
+
+
+def test_a_job_that_is_purged_and_submitted_again_has_lost_no_version(nomad_cluster: Cluster, updated: Job) -> None:
+    found = nomad_cluster.job(updated.id, namespace=updated.namespace)
+    updated.stop(purge=True)
+    updated.nomad.register(updated.spec)
+    assert (updated.nomad.job(updated.id)["Version"], found.version) == (0, 1)
+    for job in (found, updated):
+        nomad_cluster.require(AllocationsRunning(job), DeploymentSucceeds(job), within=SECONDS)
 
 
 def test_a_canary_is_promoted_and_a_bad_one_is_reverted(nomad_cluster: Cluster, space: str) -> None:

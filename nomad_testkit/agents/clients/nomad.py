@@ -199,13 +199,13 @@ class NomadClient(AgentClient, OldNomadClient):
         """Stop a job (DELETE /v1/job/:id); `purge` also removes it from the servers' state."""
         return self._send("DELETE", f"/v1/job/{in_path(job_id)}", params={"purge": str(purge).lower()})
 
-    def revert_job(self, job_id: str, version: int) -> None:
+    def revert_job(self, job_id: str, version: int) -> Json:
         """Submit an earlier version of a job again (PUT /v1/job/:id/revert)."""
-        self.put(f"/v1/job/{in_path(job_id)}/revert", {"JobID": job_id, "JobVersion": version})
+        return self._send("PUT", f"/v1/job/{in_path(job_id)}/revert", json={"JobID": job_id, "JobVersion": version})
 
-    def scale_job(self, job_id: str, group: str, count: int) -> None:
+    def scale_job(self, job_id: str, group: str, count: int) -> Json:
         """Set the count of a task group (PUT /v1/job/:id/scale)."""
-        self.put(f"/v1/job/{in_path(job_id)}/scale", {"Count": count, "Target": {"Group": group}})
+        return self._send("PUT", f"/v1/job/{in_path(job_id)}/scale", json={"Count": count, "Target": {"Group": group}})
 
     def dispatch_job(self, job_id: str, meta: Mapping[str, str], payload: bytes) -> Json:
         """Start a child of a parameterized job (PUT /v1/job/:id/dispatch); the answer contains the child's id."""
@@ -224,6 +224,10 @@ class NomadClient(AgentClient, OldNomadClient):
         """Return a job in its JSON form, or None if there is no such job (GET /v1/job/:id)."""
         job: Json | None = self._read(f"/v1/job/{in_path(job_id)}", optional=True)
         return job
+
+    def job_versions(self, job_id: str) -> list[Json]:
+        """List the versions that Nomad keeps of a job (GET /v1/job/:id/versions)."""
+        return list(self._read(f"/v1/job/{in_path(job_id)}/versions")["Versions"])
 
     def job_evaluations(self, job_id: str, *, stale: bool = False) -> list[Json]:
         """List a job's evaluations (GET /v1/job/:id/evaluations); empty for a job that does not exist."""

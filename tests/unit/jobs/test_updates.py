@@ -32,18 +32,21 @@ def nomad() -> Mock:
         ]
         return {"ID": "shop", "Name": "shop", "Priority": 90, "Meta": {"variables": variables}, "TaskGroups": groups}
 
-    def register(spec: Json, **_: object) -> None:
-        made.stored = copy.deepcopy(spec) | {"Version": made.stored["Version"] + 1 if made.stored else 0}
+    def register(spec: Json, **_: object) -> Json:
+        version = made.stored["Version"] + 1 if made.stored else 0
+        answer = {"JobModifyIndex": 10 + version}
+        made.stored = copy.deepcopy(spec) | {"Version": version} | answer
+        return answer
 
-    def scale(job_id: str, name: str, count: int) -> None:
+    def scale(job_id: str, name: str, count: int) -> Json:
         groups = {group["Name"]: group for group in made.stored["TaskGroups"]}
         groups[name]["Count"] = count
-        register(made.stored)
+        return register(made.stored)
 
     made.in_namespace.return_value = made
     made.parse, made.register, made.scale_job = parse, register, scale
     made.job = made.find_job = lambda job_id: made.stored
-    made.get = lambda path: {"Versions": [made.stored]}
+    made.job_versions = lambda job_id: [made.stored]
     return made
 
 
