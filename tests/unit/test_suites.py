@@ -62,7 +62,7 @@ def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str
 
 
 @pytest.mark.parametrize(("options", "topology"), [((), "colocated"), (("-m", "separate"), "separate")])
-@pytest.mark.integration
+@pytest.mark.extensive
 def test_pytest_in_a_checkout_selects_only_the_bundled_suite(options: tuple[str, ...], topology: str) -> None:
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--collect-only", "-q", *options]
     tests = [line for line in subprocess.check_output(command, cwd=ROOT, text=True).splitlines() if "::" in line]

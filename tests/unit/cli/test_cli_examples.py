@@ -81,6 +81,7 @@ def test_one_red_example_releases_nothing(sessions, red):
     assert night()["from_ami"] == good
 
 
+@pytest.mark.extensive
 @pytest.mark.parametrize("state", ["kept", "lost", "without AMIs"])
 def test_each_starts_from_its_own_last_good_configuration(nights, sessions, state):
     for name in sessions.classes if state == "without AMIs" else ():

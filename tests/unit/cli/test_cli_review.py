@@ -351,6 +351,7 @@ def test_a_review_keeps_the_nights_files_and_a_refused_one_changes_nothing(night
     assert before.items() <= after.items()
 
 
+@pytest.mark.extensive
 @pytest.mark.parametrize(
     "bad", [{"infra/dead": "", "infra/class": "big"}, {"infra/defect": "slow", "infra/class": "big"}]
 )
@@ -368,6 +369,7 @@ def test_reverting_what_made_the_nights_red_needs_no_acceptance(nights, bad):
     assert not review({"infra/boot.sh": "more than a revert"}, exits=1)["review"]["revert"]
 
 
+@pytest.mark.extensive
 @pytest.mark.parametrize(("is_fixed", "exits"), [(False, 0), (True, 1)])
 def test_a_revert_inherits_only_the_failures_of_its_own_base(nights, is_fixed, exits):
     nights.night(True)

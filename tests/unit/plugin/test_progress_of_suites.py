@@ -24,6 +24,7 @@ def test_long(monkeypatch):
 """
 
 
+@pytest.mark.extensive
 @pytest.mark.parametrize(
     ("path", "options", "shown"),
     [

@@ -216,6 +216,7 @@ def test_an_instance_that_aws_does_not_show_yet_is_found_by_its_journal(api: str
     assert (run.left(), run.journal.left()) == ([], [])
 
 
+@pytest.mark.extensive
 @pytest.mark.parametrize(
     ("action", "code"),
     [
@@ -283,6 +284,7 @@ def test_a_group_that_aws_is_deleting_is_awaited(run: RunInAccount) -> None:
 # -- answers with nothing in them, and none from a region
 
 
+@pytest.mark.extensive
 @pytest.mark.parametrize(
     ("action", "inside"),
     [
@@ -314,6 +316,7 @@ def test_an_answer_with_nothing_in_it_does_not_stop_a_sweep(run: RunInAccount, a
     assert aws.count(action) > 0
 
 
+@pytest.mark.extensive
 @pytest.mark.parametrize("code", ["UnauthorizedOperation", "AuthFailure", "OptInRequired"])
 def test_a_region_that_may_not_be_asked_does_not_end_a_sweep(api: str, code: str) -> None:
     def answer(call: Call) -> tuple[int, str] | None:
