@@ -31,19 +31,24 @@ def warnings(runner: Runner) -> list[str]:
     return sorted(one.attrib["value"].split()[0] for one in junit(runner, ".//property[@name='warning']"))
 
 
-def test_a_red_and_a_green_night_follow_one_of_the_last_release(runner: Runner, tmp_path: Path) -> None:
-    set_up(runner)
-    good = night(runner, is_green=True, venv=installed(LAST_RELEASE, tmp_path).programs.parent)
-    assert warnings(runner) == WARNINGS
-
+def _have_a_red_night_and_repair(runner: Runner, good_ami: str) -> None:
     edit(runner, TEMPLATE, "KillMode=process\n", "KillMode=process\n      ProtectSystem=strict\n")
     red = night(runner, is_green=False)
     assert red["culprits"] == ["/etc/systemd/system/nomad.service"]
     assert [one["accept"] for one in red["failures"]] == [None]
-    assert stored(runner) == {good["ami"], red["ami"]}
+    assert stored(runner) == {good_ami, red["ami"]}
     assert os.path.samefile(*runner.kept.glob("state/images/*/root/usr/bin/bash"))  # noqa: PTH121
-
     edit(runner, TEMPLATE, "      ProtectSystem=strict\n", "")
+
+
+@pytest.mark.parametrize("after_red_night", [False, pytest.param(True, marks=pytest.mark.extensive)])
+def test_a_green_night_follows_one_of_the_last_release(runner: Runner, tmp_path: Path, after_red_night: bool) -> None:
+    set_up(runner)
+    good = night(runner, is_green=True, venv=installed(LAST_RELEASE, tmp_path).programs.parent)
+    assert warnings(runner) == WARNINGS
+    if after_red_night:
+        _have_a_red_night_and_repair(runner, good["ami"])
+
     harmless = "echo 'client { reserved { memory = 128 } }' > /etc/nomad.d/reserved.hcl"
     edit(runner, CONFIGURATION, START, f"{harmless}\n    {START}")
     edit(runner, CONFIGURATION, "old-name:1d retired:2d", "new-name:1d")
