@@ -1,4 +1,4 @@
-"""The shared cluster survives a fault and a rollout: the first tier's share of tests/faults and tests/rollout."""
+"""The shared cluster survives a fault and a rollout; tests/faults and tests/rollout have more of both."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from nomad_testkit.faults import Faults
 from nomad_testkit.operations import rehearsal, roll
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
-pytestmark = pytest.mark.quick
+pytestmark = pytest.mark.extensive
 
 
 def test_clients_are_drained_and_replaced_without_a_lost_request(

@@ -125,7 +125,6 @@ def test_regions_that_are_federated_are_a_cluster_each(tmp_path: Path) -> None:
             call(made, {}, "down", region)
 
 
-@pytest.mark.quick
 def test_servers_and_clients_with_acls_and_mutual_tls(cluster: PlainCluster, tmp_path: Path) -> None:
     """A server that stops is named, even if it is the leader and the one that NOMAD_ADDR names."""
     leader = cluster.leader()

@@ -21,6 +21,8 @@ from nomad_testkit.sweep.packer_leftovers import BUILDER_TAG, tag_untagged, unta
 from nomad_testkit.targets.aws import account as aws_account
 from nomad_testkit.targets.aws.target import AwsTarget
 
+pytestmark = pytest.mark.integration
+
 REGIONS = ("us-east-1", "us-west-2")
 TEMPLATE = '{"builders": [{"type": "amazon-ebs", "ami_name": "nomad-prod", "ami_regions": ["us-west-2"]}]}'
 

@@ -18,6 +18,8 @@ from nomad_testkit.errors import UsageError
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import default_network
 
+pytestmark = pytest.mark.integration
+
 CHOICE = Choice(Binary(Path("packer"), (1, 9, 5)))
 SUBNET = "subnet-0000000000000000a"
 OWN = {"subnet_id": SUBNET}

@@ -29,6 +29,8 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.imported import imported_images
 from nomad_testkit.targets.embedded.stand_in_image import default_login, login_of, mapped_image
 
+pytestmark = pytest.mark.integration
+
 BASE = replace(DEBIAN, name=base_image.NAME, layers=(Path(),), owner_id=base_image.OWNER_ID, imitation=True)
 NOBLE = f"ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{ARCH}-server-"
 DISCO = f"ubuntu/images/hvm-ssd/ubuntu-disco-19.04-{ARCH}-server-"

@@ -12,6 +12,8 @@ from nomad_testkit.files.git import git
 from nomad_testkit.onboarding.obstacles import night
 from nomad_testkit.settings.ini_files import IniFiles
 
+pytestmark = pytest.mark.integration
+
 HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n'
 VARIABLES = 'variable "team" {}\nvariable "size" { default = 1 }\n'
 PACKER = 'source "amazon-ebs" "node" { ami_name = "${var.team}-1" }\nbuild { sources = ["amazon-ebs.node"] }\n'

@@ -21,6 +21,8 @@ from nomad_testkit.redaction import HIDDEN
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
 
+pytestmark = pytest.mark.integration
+
 HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n'
 DEBIAN = 'source_ami_filter {\n owners = ["136693071363"]\n filters = { name = "debian-12-*" }\n}'
 DISCO = DEBIAN.replace("136693071363", "099720109477").replace("debian-12", "ubuntu/images/*/ubuntu-disco-19.04")

@@ -20,6 +20,8 @@ from nomad_testkit.onboarding.obstacles import night
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.settings import Settings
 
+pytestmark = pytest.mark.integration
+
 HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n'
 INI = "[pytest]\nnomad_infrastructure = .\n"
 SMALL = "t4g.small" if os.uname().machine == "aarch64" else "t3.small"

@@ -26,6 +26,8 @@ from nomad_testkit.ec2.imds import metadata
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import Ec2Error
 
+pytestmark = pytest.mark.integration
+
 
 def become(lab: Lab, image_id: str, state: str) -> dict[str, Any]:
     def look() -> dict[str, Any]:

@@ -33,7 +33,7 @@ POLICY = json.loads(policy_file().read_text())
 RUN = "nt-20260101-00000a"
 ROLES = Roles(("servers",), ("servers",), ("clients",))
 
-pytestmark = pytest.mark.usefixtures("aws_user")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
 
 
 def without(sid: str, action: str) -> str:

@@ -28,6 +28,8 @@ from nomad_testkit.targets.aws.errors import retry_transient
 from nomad_testkit.targets.base import instances
 from nomad_testkit.wait import Deadline
 
+pytestmark = pytest.mark.integration
+
 LOST = ReadTimeoutError(endpoint_url="https://ec2.invalid")
 INVALID = "You must use a valid fully-formed launch template."
 TEMPLATES = [f"launch template nomad-example-{side}-{RUN}" for side in ("client", "server")]

@@ -33,7 +33,7 @@ from nomad_testkit.targets.aws.recording import record_calls
 from nomad_testkit.targets.aws.target import requirements
 from nomad_testkit.targets.base import console_output
 
-pytestmark = pytest.mark.usefixtures("aws_user")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
 COLOCATED = "nomad-consul-colocated-cluster"
 
 

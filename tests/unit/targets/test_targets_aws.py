@@ -26,7 +26,7 @@ from nomad_testkit.targets.network import Instance
 COLOCATED = "nomad-consul-colocated-cluster"
 
 log = logging.getLogger(__name__)
-pytestmark = pytest.mark.usefixtures("aws_user")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
 
 
 class Opening:

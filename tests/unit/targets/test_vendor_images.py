@@ -21,6 +21,8 @@ from nomad_testkit.downloads.source_images.transfer import SourceUnavailable
 from nomad_testkit.targets.embedded.imported import ROOT, imported_images
 from nomad_testkit.targets.embedded.vendor_images import VendorImage, vendor_image
 
+pytestmark = pytest.mark.integration
+
 DISK = random.Random(0).randbytes(2**22)
 NOBLE = f"ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{ARCH}-server-"
 FOLDER = "/cloud-images.ubuntu.com/releases/noble/release"
