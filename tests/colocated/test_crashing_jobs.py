@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from eventually import SECONDS
-from own_jobs import hcl
+from own_jobs import NO_SECOND_TRY, hcl
 
 from nomad_testkit import Allocation, Cluster, Job, wait_until
 from nomad_testkit.checks import AllocationsRunning, ServiceHealthy, ServiceResolves, Spread
@@ -16,14 +16,23 @@ from nomad_testkit.errors import CheckFailed, headline
 
 SERVICE = 'service {\nname = "${JOB}"\n}'
 RESTARTS = 'restart {\nattempts = 100\ninterval = "1h"\ndelay = "1s"\nmode = "delay"\n}'
-NO_DEPLOYMENT = "update {\nmax_parallel = 0\n}"
 PATIENT = 'update {\nmin_healthy_time = "1h"\nhealthy_deadline = "2h"\nprogress_deadline = "3h"\n}'
 """With this, a crash counts however slow the machine is."""
+NO_DEPLOYMENT = PATIENT.replace("}", "max_parallel = 0\n}")
 CRASHES_ON_REQUEST = "until [ -e local/crash ]; do sleep 0.2; done; rm local/crash; echo 'error: gave up' >&2; exit 3"
 
 
 def shell(script: str, **blocks: str) -> str:
     return hcl(f'command = "/bin/sh"\nargs = ["-c", "{script}"]', **blocks)
+
+
+def started_allocation(job: Job) -> Allocation:
+    """Wait for one without `job.running`, which would itself have the job watched."""
+
+    def started() -> list[Allocation]:
+        return [one for one in job.allocations() if one.status == "running"]
+
+    return wait_until("its start", started, within=SECONDS)[0]
 
 
 def request_crash(allocation: Allocation) -> None:
@@ -49,23 +58,26 @@ def outcomes(cluster: Cluster, cases: Mapping[str, tuple[str, Callable[[Job], An
 
 
 def test_a_job_that_crashes_fails_any_test_that_saw_it_run(nomad_cluster: Cluster) -> None:
-    crashes = "sleep 7; echo 'error: gave up' >&2; exit 3"
-    service = shell(crashes, group=f"{SERVICE}\n{RESTARTS}")
+    """Each task crashes only once it has been seen: a slow check would miss a task that crashes by the clock."""
+    plain = shell(CRASHES_ON_REQUEST, group=PATIENT)
+    system = shell(CRASHES_ON_REQUEST, job='type = "system"', group=PATIENT)
+    service = shell(CRASHES_ON_REQUEST, group=f"{PATIENT}\n{SERVICE}\n{RESTARTS}")
 
-    def requires(make: Callable[[Job], Any]) -> Callable[[Job], None]:
-        return lambda job: nomad_cluster.require(make(job), within=SECONDS)
+    def crashes_after(make_check: Callable[[Job], Any]) -> Callable[[Job], None]:
+        def body(job: Job) -> None:
+            nomad_cluster.require(make_check(job), within=SECONDS)
+            request_crash(started_allocation(job))
 
-    def crashes_after_the_check(job: Job) -> None:
-        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
-        assert job.deployment().status == "running", "the check has waited for a long deployment"
-        request_crash(job.running()[0])
+        return body
 
     def only_lists(job: Job) -> None:
-        wait_until("an allocation", job.running, within=SECONDS)
+        [allocation] = wait_until("an allocation", job.running, within=SECONDS)
+        request_crash(allocation)
 
     def after_its_crash(change: Callable[[Job], None]) -> Callable[[Job], None]:
         def body(job: Job) -> None:
             [allocation] = wait_until("an allocation", job.running, within=SECONDS)
+            request_crash(allocation)
             wait_until("its crash", lambda: "Terminated: Exit Code: 3" in allocation.events(), within=SECONDS)
             change(job)
 
@@ -74,15 +86,13 @@ def test_a_job_that_crashes_fails_any_test_that_saw_it_run(nomad_cluster: Cluste
     found = outcomes(
         nomad_cluster,
         {
-            "running": (shell(crashes), requires(AllocationsRunning)),
-            "system": (shell(crashes, job='type = "system"'), requires(lambda job: Spread(job, clients=2))),
-            "batch": (shell(crashes, job='type = "batch"'), requires(AllocationsRunning)),
-            "healthy": (service, requires(lambda job: ServiceHealthy(job.name, 1))),
-            "resolves": (service, requires(lambda job: ServiceResolves(job.name))),
+            "running": (plain, crashes_after(AllocationsRunning)),
+            "system": (system, crashes_after(lambda job: Spread(job, clients=2))),
+            "healthy": (service, crashes_after(lambda job: ServiceHealthy(job.name, 1))),
+            "resolves": (service, crashes_after(lambda job: ServiceResolves(job.name))),
             "listed": (service, only_lists),
             "stopped": (service, after_its_crash(Job.stop)),
-            "scaled": (shell(crashes, group=NO_DEPLOYMENT), after_its_crash(lambda job: job.scale(0))),
-            "late": (shell(CRASHES_ON_REQUEST, group=PATIENT), crashes_after_the_check),
+            "scaled": (shell(CRASHES_ON_REQUEST, group=NO_DEPLOYMENT), after_its_crash(lambda job: job.scale(0))),
         },
     )
     for name, said in found.items():
@@ -91,11 +101,27 @@ def test_a_job_that_crashes_fails_any_test_that_saw_it_run(nomad_cluster: Cluste
         assert said.count("wrote") == 1
 
 
+def test_a_job_without_an_update_block_fails_if_it_crashes_by_itself(nomad_cluster: Cluster) -> None:
+    """The failure calls it crashed if the check saw it run, and otherwise dead or not deployed."""
+    crashes = "sleep 5; echo 'error: gave up' >&2; exit 3"
+
+    def requires(job: Job) -> None:
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+
+    cases = {
+        kind: (shell(crashes, job=f'type = "{kind}"', group=NO_SECOND_TRY), requires) for kind in ("service", "batch")
+    }
+    found = outcomes(nomad_cluster, cases)
+    for said in found.values():
+        assert "Exit Code: 3" in said, found
+        assert "its task main wrote: error: gave up" in said
+
+
 def test_a_sound_job_passes_also_in_a_hurry_and_after_it_was_killed(nomad_cluster: Cluster) -> None:
     sleeps = shell("echo $$ > local/pid; exec sleep 1000", group=RESTARTS)
 
     def in_a_hurry(job: Job) -> None:
-        wait_until("its start", lambda: any(one.status == "running" for one in job.allocations()), within=SECONDS)
+        started_allocation(job)
         wait_until("every server", lambda: AllocationsRunning(job).verdict(nomad_cluster), within=SECONDS)
         nomad_cluster.require(AllocationsRunning(job), within=0)
 
