@@ -21,6 +21,7 @@ from typing import NoReturn
 HERE = Path(__file__).parent
 OUTCOMES = HERE.parents[1] / ".tox/outcomes"
 """What the third tier remembers; outside the environments, which tox may make anew."""
+DOCTOR = ["-m", "nomad_testkit", "doctor", "--fix", "--quiet"]
 AT_ONCE = 2
 """Of the suites with hosts: with three, the agents starve on two processors. The others use the time that is left."""
 
@@ -53,18 +54,17 @@ class Suite:
         own = [Path(word) for word in shlex.split(self.command) if word.startswith("tests/")]
         return any(given.is_relative_to(one) or one.is_relative_to(given) for one in own)
 
-    def prepare(self, tier: str | None = None) -> None:
+    def prepare(self, tier: str | None = None, *, skip_doctor: bool = False) -> None:
         """Install and download what it needs, so that this counts for no time limit of a test."""
-        doctor = ["-m", "nomad_testkit", "doctor", "--fix", "--quiet"]
         steps = []
         if self.install:
             steps.append(["-m", "nomad_testkit.setup", "--install", *self.install])
         if self.packer:
             steps.append([str(HERE / "own_packer.py")])
-        if self.hosts:
-            steps.append(doctor)
+        if self.hosts and not skip_doctor:
+            steps.append(DOCTOR)
         if tier != "integration":
-            steps += [[*doctor, "--nomad-version", version] for version in self.nomads]
+            steps += [[*DOCTOR, "--nomad-version", version] for version in self.nomads]
         for step in steps:
             if status := subprocess.call([sys.executable, *step]):
                 sys.exit(status)
@@ -134,6 +134,7 @@ def main(words: list[str]) -> int:
     arguments = words[end + 1 :]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--tier", choices=("integration", "extensive", "internet"))
+    parser.add_argument("--skip-doctor", action="store_true", help="doctor has just passed on this machine")
     parser.add_argument("names", nargs="*", metavar="SUITE")
     chosen = parser.parse_args(words[:end])
     if unknown := [name for name in chosen.names if name not in SUITES]:
@@ -147,10 +148,13 @@ def main(words: list[str]) -> int:
         own.become(None, arguments)
     suites = [SUITES[name] for name in chosen.names] or [one for one in SUITES.values() if chosen.tier in one.tiers]
     if len(suites) == 1:
-        suites[0].prepare(chosen.tier)
+        suites[0].prepare(chosen.tier, skip_doctor=chosen.skip_doctor)
         suites[0].become(chosen.tier, arguments)
-    tier = ["--tier", chosen.tier] if chosen.tier else []
-    return run_several(suites, [*tier, "--", *arguments])
+    options = ["--tier", chosen.tier] if chosen.tier else []
+    # It boots a host, so it runs once for all. If it fails, each suite with hosts repeats it and reports the failure.
+    if any(suite.hosts for suite in suites) and subprocess.call([sys.executable, *DOCTOR]) == 0:
+        options.append("--skip-doctor")
+    return run_several(suites, [*options, "--", *arguments])
 
 
 if __name__ == "__main__":
