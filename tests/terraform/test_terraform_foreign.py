@@ -3,7 +3,6 @@
 import re
 from pathlib import Path
 
-import pytest
 from pytest_runs import Project
 
 from nomad_testkit.provision.terraform.tool import Tool
@@ -22,7 +21,6 @@ def test_groups(nomad_cluster):
 """
 
 
-@pytest.mark.quick
 def test_the_suite_passes_with_a_var_file_alone(project: Project, tool: Tool) -> None:
     (project.folder / "conftest.py").unlink()  # its nomad_example would take the place of the setting's
     (project.folder / "test.tfvars").write_text('team = "platform"\n')
