@@ -44,21 +44,40 @@ def test_a_release_needs_the_tests() -> None:
     assert jobs_of("tests.yml")["tests"]["steps"][-1]["run"].endswith(" .ci/run")
 
 
+def run_third_tier(directory: Path) -> subprocess.CompletedProcess[str]:
+    """Run the suites of the directory's own suites.toml."""
+    (directory / "support").mkdir()
+    for name in ("suites.py", "time_limit.py", "give_way.py", "artifact_scan.py"):
+        (directory / "support" / name).symlink_to(Path(suites.__file__).with_name(name))
+    command = [sys.executable, f"{directory}/support/suites.py", "--tier", "extensive", "--", "-q"]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+
+
 @pytest.mark.parametrize(("last", "status"), [("true", 0), ("false", 1)])
 @pytest.mark.integration
 def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str, status: int) -> None:
-    (tmp_path / "support").mkdir()
-    for name in ("suites.py", "time_limit.py", "give_way.py", "artifact_scan.py"):
-        (tmp_path / "support" / name).symlink_to(Path(suites.__file__).with_name(name))
     (tmp_path / "suites.toml").write_text(f"""
         alone = {{hosts = false, command = "echo", alone = true, tiers = ["integration", "extensive"]}}
         one = {{hosts = false, command = "{last}"}}
         other = {{hosts = false, command = "false", tiers = ["integration"]}}
     """)
-    command = [sys.executable, f"{tmp_path}/support/suites.py", "--tier", "extensive", "--", "-q"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = run_third_tier(tmp_path)
     assert (done.returncode, re.findall(r"==> (\w+)", done.stdout)) == (status, ["one", "alone"])
     assert re.search(r"--tier=extensive -p passed_tests --outcomes=\S+/alone.jsonl -q", done.stdout)
+
+
+@pytest.mark.parametrize(("status", "doctors", "sessions"), [(0, 1, 2), (1, 3, 0)])
+@pytest.mark.integration
+def test_suites_share_only_a_doctor_that_passed(tmp_path: Path, status: int, doctors: int, sessions: int) -> None:
+    # `python -m` prefers this module in the working directory to the package.
+    (tmp_path / "nomad_testkit.py").write_text(f"print('doctor ran')\nraise SystemExit({status})\n")
+    (tmp_path / "suites.toml").write_text("""
+        one = {command = "echo session ran"}
+        other = {command = "echo session ran"}
+    """)
+    done = run_third_tier(tmp_path)
+    assert done.returncode == status
+    assert (done.stdout.count("doctor ran"), done.stdout.count("session ran")) == (doctors, sessions)
 
 
 @pytest.mark.parametrize(("options", "topology"), [((), "colocated"), (("-m", "separate"), "separate")])
