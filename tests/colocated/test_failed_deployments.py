@@ -168,7 +168,8 @@ def test_what_can_never_work_ends_it_at_once(
     assert [word for word in words if not re.search(word, said)] == [], said
 
 
-@pytest.mark.parametrize("case", cases(STUCK, "a tag that nobody has"))
+@pytest.mark.extensive
+@pytest.mark.parametrize("case", STUCK)
 def test_each_host_says_where_it_is(case: str, stuck: Stuck, variant: Variant) -> None:
     given, words = STUCK[case]
     said = stuck(variant(**given), words)

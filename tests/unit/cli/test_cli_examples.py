@@ -13,6 +13,8 @@ from configurations import write
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly.session import suites
 
+pytestmark = pytest.mark.extensive
+
 MAIN = 'variable "ami_id" {}\nvariable "size" { default = 1 }\nresource "aws_instance" "nomad" { ami = var.ami_id }\n'
 ONE = "[pytest]\nnomad_infrastructure = first\n"
 BOTH = ONE + "nomad_more_examples = second ./second var_file=big.tfvars\n"
@@ -81,7 +83,6 @@ def test_one_red_example_releases_nothing(sessions, red):
     assert night()["from_ami"] == good
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("state", ["kept", "lost", "without AMIs"])
 def test_each_starts_from_its_own_last_good_configuration(nights, sessions, state):
     for name in sessions.classes if state == "without AMIs" else ():

@@ -29,7 +29,7 @@ from nomad_testkit.scenarios.rollout import extra_hosts
 from nomad_testkit.targets.aws.scaling_groups import outdated_settings
 from nomad_testkit.targets.base import OnEc2
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.extensive
 
 RUN, NEW, ARM = "nt-20260101-00000a", "ami-0000000000000000b", "ami-0000000000000000c"
 IMAGES = (DEBIAN, replace(DEBIAN, image_id=NEW, name="new"), replace(DEBIAN, image_id=ARM, architecture="arm64"))
@@ -144,7 +144,6 @@ def zones(cluster: Cluster, group: str) -> list[str]:
     return sorted(host.instance.availability_zone for host in cluster.in_groups(group))
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("by_subnet", [True, False])
 def test_each_successor_is_in_its_predecessors_zone(scene: Scene, by_subnet: bool) -> None:
     names = [scene.lab.subnets[subnet]["AvailabilityZone"] for subnet in scene.lab.three]
@@ -357,7 +356,6 @@ def test_a_connected_cluster_is_refused() -> None:
         roll(cluster, ami=NEW)
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("version", ["$Default", "1"])
 def test_renewed_hosts_get_the_latest_user_data_with_the_same_ami(scene: Scene, version: str) -> None:
     template, ec2 = scene.lab.template(), scene.target.ec2
@@ -375,7 +373,6 @@ def test_renewed_hosts_get_the_latest_user_data_with_the_same_ami(scene: Scene, 
     assert (scene.described(*KEPT), has_faults(RUN)) == (before, False)
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("is_mixed", [False, True])
 @pytest.mark.parametrize(("version", "outdated"), [("$Default", ["ImageId"]), ("2", []), ("$Latest", [])])
 def test_only_an_outdated_group_is_changed(scene: Scene, version: str, outdated: list[str], is_mixed: bool) -> None:

@@ -17,6 +17,8 @@ from nomad_testkit.report.history.store import RunHistory
 if TYPE_CHECKING:
     from bs4 import BeautifulSoup
 
+pytestmark = pytest.mark.extensive
+
 CONFTEST = """
 import os
 import time
@@ -121,7 +123,6 @@ def headline(found: BeautifulSoup) -> str:
     return str(found.h1.get_text())
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("workers", [(), ("-n", "2")])
 def test_the_page_the_history_and_junit_tell_the_same(project: pytest.Pytester, workers: tuple[str, ...]) -> None:
     arguments = ("--nomad-report", "out/deep/report.html", "--junitxml", "junit.xml", "-o", "junit_family=xunit1")
@@ -207,7 +208,6 @@ def test_an_interrupted_run_says_so(project: pytest.Pytester, monkeypatch: pytes
         assert "its deployment was interrupted" in text(found)
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize(
     ("ending", "status", "outcome"), [("assert 0", 1, "failed"), ("raise KeyboardInterrupt", 2, "interrupted")]
 )
@@ -238,7 +238,6 @@ def test_what_fails_outside_of_tests_is_shown(project: pytest.Pytester) -> None:
     assert "No module named 'nothing_of_that_name'" in text(found)
 
 
-@pytest.mark.extensive
 def test_a_worker_that_dies_is_shown(project: pytest.Pytester) -> None:
     project.makepyfile(test_it="import os\n\ndef test_dies():\n    os.kill(os.getpid(), 9)\n")
     run(project, "--nomad-report", "report.html", "-n", "1").assert_outcomes(failed=1)

@@ -59,7 +59,7 @@ from nomad_testkit.targets.aws.account import clients
 from nomad_testkit.targets.network import Network, Subnet
 from nomad_testkit.wait import Deadline
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.extensive
 
 NOT_YET = ec2_error("InvalidInstanceID.NotFound", "The instance ID does not exist", 400)
 LIMIT = 600
@@ -216,7 +216,6 @@ def test_an_instance_that_aws_does_not_show_yet_is_found_by_its_journal(api: str
     assert (run.left(), run.journal.left()) == ([], [])
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize(
     ("action", "code"),
     [
@@ -284,7 +283,6 @@ def test_a_group_that_aws_is_deleting_is_awaited(run: RunInAccount) -> None:
 # -- answers with nothing in them, and none from a region
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize(
     ("action", "inside"),
     [
@@ -316,7 +314,6 @@ def test_an_answer_with_nothing_in_it_does_not_stop_a_sweep(run: RunInAccount, a
     assert aws.count(action) > 0
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("code", ["UnauthorizedOperation", "AuthFailure", "OptInRequired"])
 def test_a_region_that_may_not_be_asked_does_not_end_a_sweep(api: str, code: str) -> None:
     def answer(call: Call) -> tuple[int, str] | None:
