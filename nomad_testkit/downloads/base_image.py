@@ -5,25 +5,26 @@ from __future__ import annotations
 import hashlib
 import os
 import platform
-import re
 import shlex
 import subprocess
 from collections import deque
 from pathlib import Path
 
 from nomad_testkit import programs
+from nomad_testkit.downloads import apt_sources
+from nomad_testkit.downloads.apt_sources import SUITE, Archives
 from nomad_testkit.downloads.architecture import SUPPORTED, machine_architecture
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import ImageError, Requirement, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.programs import KEYRING, missing
+from nomad_testkit.redaction import redact
 
-SUITE = "bookworm"
 DESCRIPTION = "Debian bookworm for the embedded EC2"
 OWNER_ID = "136693071363"
 """The AWS account of Debian's own images, so that a search for those finds this one."""
 MIRROR_VARIABLE = "NOMAD_TESTKIT_MIRROR"
-"""The Debian mirror for the base image (default: the one of this machine's apt, else mmdebstrap's)."""
+"""The Debian mirror for the base image (default: the one of this machine's apt, else Debian's own)."""
 PACKAGES = (
     "ca-certificates",
     "cloud-init",
@@ -73,7 +74,7 @@ def preflight() -> list[Requirement]:
 
 def image_key() -> dict[str, str]:
     """Return everything that determines the base image; equal keys mean equal images."""
-    digest = hashlib.sha256("\0".join((*PACKAGES, *_DPKG_OPTIONS, *_HOOKS, "")).encode())
+    digest = hashlib.sha256("\0".join((*PACKAGES, *_DPKG_OPTIONS, *_HOOKS, *apt_sources.DEBIAN.lines(), "")).encode())
     for path in sorted(_FILES.rglob("*")):
         if path.is_file():
             digest.update(f"{path.relative_to(_FILES)}\0".encode() + path.read_bytes())
@@ -93,18 +94,9 @@ def base_image(cache: Cache, progress: Progress) -> Path:
     return cache.get("base-image", image_key(), lambda folder: _make(folder, progress), progress)
 
 
-def _mirror() -> str | None:
-    """Return the mirror that the environment names, or that apt uses on this machine; None for mmdebstrap's default."""
-    if named := os.environ.get(MIRROR_VARIABLE):
-        return named
-    try:
-        listed = programs.complete("apt-get", "update", "--print-uris")
-        release = platform.freedesktop_os_release()
-    except (OSError, TestkitError):
-        return None
-    # Of the repositories for a release of Debian, only Debian's own has one for its updates.
-    own = re.search(rf"^'(\S+)/dists/{release.get('VERSION_CODENAME')}-updates/", listed.stdout, re.MULTILINE)
-    return own[1] if own and release.get("ID") == "debian" else None
+def machine_archives() -> Archives:
+    """Return the archives from which this machine downloads packages for the base image."""
+    return apt_sources.for_machine(os.environ.get(MIRROR_VARIABLE))
 
 
 def _confinement() -> tuple[str, ...]:
@@ -121,9 +113,11 @@ def _confinement() -> tuple[str, ...]:
 
 
 def _make(folder: Path, progress: Progress) -> None:
-    mirror = _mirror()
-    progress(f"making the base image: Debian {SUITE} from {mirror or 'the default mirror'}")
-    suites = (SUITE, f"{SUITE}-updates") if mirror else ()
+    archives = machine_archives()
+    mirror = redact(archives.main)
+    progress(f"making the base image: Debian {SUITE} from {mirror}")
+    if not archives.security:
+        progress(f"base image: no reachable mirror has {SUITE}-security, so the image gets no security updates")
     confinement = _confinement()
     command = [
         *confinement,
@@ -136,7 +130,7 @@ def _make(folder: Path, progress: Progress) -> None:
         f'--customize-hook=/bin/sh {shlex.quote(str(_FILES / "customize.sh"))} "$1"',
         SUITE,
         str(folder),
-        *(f"deb [signed-by={KEYRING}] {mirror} {suite} main" for suite in suites),
+        *archives.lines(),
     ]
     last: deque[str] = deque(maxlen=20)
     with subprocess.Popen(
@@ -164,9 +158,10 @@ def _make(folder: Path, progress: Progress) -> None:
                 process.terminate()
             raise
     if process.returncode:
-        words = "\n".join(last) or "(nothing)"
+        words = redact("\n".join(last)) or "(nothing)"
         raise ImageError(
             f"mmdebstrap could not make the base image (status {process.returncode}). "
-            f"Is {mirror or 'its default mirror'} reachable? "
+            f"Is {mirror} reachable? "
             f"{MIRROR_VARIABLE} names another mirror. The end of its output:\n{words}"
         )
+    apt_sources.for_hosts(archives).write(folder / "etc/apt/sources.list")

@@ -65,6 +65,7 @@ def debian_packages(cache: Cache, names: Sequence[str], progress: Progress) -> l
             Path(work, "lists/partial").mkdir(parents=True)
             Path(work, "archives/partial").mkdir(parents=True)
             Path(work, "apt.conf").write_text(_apt_configuration(root, Path(work)))
+            base_image.machine_archives().write(Path(work, "sources.list"))
             apt = ("apt-get", "--quiet", "--config-file", f"{work}/apt.conf")
             try:
                 run(*apt, "update", error=ImageError, seconds=_SECONDS)
@@ -94,7 +95,7 @@ def _apt_configuration(root: Path, work: Path) -> str:
         "Dir::State::status": root / "var/lib/dpkg/status",
         "Dir::Cache": work,
         "Dir::Cache::archives": work / "archives",
-        "Dir::Etc::sourcelist": root / "etc/apt/sources.list",
+        "Dir::Etc::sourcelist": work / "sources.list",
         "Dir::Etc::sourceparts": root / "etc/apt/sources.list.d",
         "Dir::Etc::preferences": root / "etc/apt/preferences",
         "Dir::Etc::preferencesparts": root / "etc/apt/preferences.d",

@@ -5,6 +5,7 @@ import json
 import os
 import runpy
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from unittest.mock import Mock
 import pytest
 from eventually import eventually
 
+from nomad_testkit.downloads import apt_sources
 from nomad_testkit.downloads import base_image as module
 from nomad_testkit.downloads.base_image import base_image, image_key, preflight
 from nomad_testkit.downloads.cache import Cache
@@ -27,15 +29,26 @@ STAGES = ("init-local", "init", "modules-config", "modules-final")
 
 @pytest.fixture
 def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A folder that comes first in PATH."""
+    """A folder that comes first in PATH. Every mirror answers, unless its URI has `dead` in it."""
     folder = tmp_path / "bin"
     folder.mkdir()
     monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
+    probe = '! grep -q dead "$(dirname "$APT_CONFIG")/sources.list"'
+    fake_program(folder / "apt-get", f'if [ "$2" = --print-uris ]; then cat {folder}/uris; else {probe}; fi')
+    fake_program(folder / "getent", 'test "$3" != in-etc-hosts')
+    resolve = socket.getaddrinfo
+    own = {"localhost": "127.0.0.1", "127.0.0.1": "127.0.0.1", "laptop": "127.0.1.1"}
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda name, port, **how: resolve(own.get(name, "203.0.113.9"), port, **how)
+    )
     return folder
 
 
 def fake_mmdebstrap(folder: Path, script: str) -> None:
-    program = folder / "mmdebstrap"
+    fake_program(folder / "mmdebstrap", script)
+
+
+def fake_program(program: Path, script: str) -> None:
     program.write_text(f"#!/bin/sh\n{script}\n")
     program.chmod(0o755)
 
@@ -71,35 +84,55 @@ def test_preflight_lists_everything_missing(monkeypatch: pytest.MonkeyPatch) -> 
     assert preflight() == []
 
 
-APT = """'https://packages.example.com/linux/debian/dists/bookworm/InRelease' packages.example.com_linux 0
-'http://mirror.example.com/debian/dists/bookworm/InRelease' mirror.example.com_debian 0
-'http://mirror.example.com/debian/dists/bookworm-updates/InRelease' mirror.example.com_debian-updates 0
-"""
+MIRROR, DEBIAN = "http://mirror.example.com/debian", apt_sources.DEBIAN.main
+ONLY_HERE = (
+    "mirror+file:/etc/apt/mirrors/debian",
+    "tor+http://mirror.example.com/debian",
+    *(f"http://{name}:3142/debian" for name in ("localhost", "127.0.0.1", "laptop", "in-etc-hosts")),
+)
+
+
+def sources_in(file: Path) -> list[list[str]]:
+    return [line.split()[2:4] for line in file.read_text().splitlines() if line.startswith("deb ")]
 
 
 @pytest.mark.parametrize(
-    ("distribution", "release", "sources"),
+    ("system", "of_apt", "for_build", "for_hosts"),
     [
-        (
-            "debian",
-            "bookworm",
-            [f"mirror.example.com/debian {suite} main" for suite in ("bookworm", "bookworm-updates")],
-        ),
-        ("debian", "trixie", []),
-        ("ubuntu", "bookworm", []),
+        ("debian bookworm", MIRROR, MIRROR, MIRROR),
+        ("debian trixie", MIRROR, DEBIAN, DEBIAN),
+        ("ubuntu bookworm", MIRROR, DEBIAN, DEBIAN),
+        ("debian bookworm", "http://dead.example.com/debian", DEBIAN, DEBIAN),
+        ("debian bookworm", "file:/srv/debian", "copy:/srv/debian", DEBIAN),
+        *(("debian bookworm", uri, uri, DEBIAN) for uri in ONLY_HERE),
     ],
 )
-def test_packages_come_from_the_mirror_of_this_machine(
-    distribution: str, release: str, sources: list[str], tmp_path: Path, path: Path, monkeypatch: pytest.MonkeyPatch
+def test_hosts_get_the_mirror_of_this_machine_only_if_they_can_use_it(
+    system: str, of_apt: str, for_build: str, for_hosts: str, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    fake_mmdebstrap(path, f'for argument; do echo "$argument" >> {tmp_path}/arguments; done')
-    (path / "apt-get").write_text(f"#!/bin/sh\ncat <<END\n{APT}END\n")
-    (path / "apt-get").chmod(0o755)
+    fake_mmdebstrap(path, f'for argument; do echo "$argument" >> {path}/arguments; done')
+    uris = ("https://packages.example.com/linux/debian/dists/bookworm", f"{of_apt}/dists/bookworm-updates")
+    (path / "uris").write_text("".join(f"'{uri}/InRelease' name 0\n" for uri in uris))
     monkeypatch.delenv("NOMAD_TESTKIT_MIRROR", raising=False)
+    distribution, release = system.split()
     monkeypatch.setattr("platform.freedesktop_os_release", lambda: {"ID": distribution, "VERSION_CODENAME": release})
-    base_image(Cache(tmp_path / "cache"), lambda line: None)
-    given = [line for line in (tmp_path / "arguments").read_text().splitlines() if line.startswith("deb ")]
-    assert [line.partition("://")[2] for line in given] == sources
+    root = base_image(Cache(path / "cache"), lambda line: None)
+    for file, uri in ((path / "arguments", for_build), (root / "etc/apt/sources.list", for_hosts)):
+        assert sources_in(file) == [
+            [uri, "bookworm"],
+            [uri, "bookworm-updates"],
+            [f"{uri}-security", "bookworm-security"],
+        ]
+
+
+def test_a_closed_network_needs_no_security_archive(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NOMAD_TESTKIT_MIRROR", MIRROR)
+    fake_program(path / "apt-get", "exit 100")
+    fake_mmdebstrap(path, 'case "$*" in *bookworm-security*) exit 25; esac')
+    said: list[str] = []
+    root = base_image(Cache(path / "cache"), said.append)
+    assert sources_in(root / "etc/apt/sources.list") == [[MIRROR, "bookworm"], [MIRROR, "bookworm-updates"]]
+    assert "gets no security updates" in said[-1]
 
 
 def test_image_is_made_once_with_progress(tmp_path: Path, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
