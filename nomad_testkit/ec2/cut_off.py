@@ -16,7 +16,7 @@ from typing import Any
 
 from nomad_testkit.ec2.control import SOCKET, description_of
 from nomad_testkit.ec2.indices import STATE, claimed, index_of, lock_indices
-from nomad_testkit.ec2.machines.syscalls import closing_fd
+from nomad_testkit.ec2.machines.syscalls import closing_fd, pidfd_open
 from nomad_testkit.ec2.warden import remove_dead
 from nomad_testkit.errors import Ec2Error
 
@@ -72,7 +72,7 @@ def end_cut_off(target: Mapping[str, Any]) -> None:
 def ends(pid: int, within: float) -> bool:
     """Whether a process ends within some seconds."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         return True
     with closing_fd(descriptor):

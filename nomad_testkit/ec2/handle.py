@@ -10,6 +10,7 @@ import os
 import subprocess
 import sys
 import threading
+import weakref
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
@@ -18,7 +19,7 @@ from urllib.parse import urlsplit
 
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.access_key import AccessKey
-from nomad_testkit.ec2.api_failures import failures_in
+from nomad_testkit.ec2.api_failures import crashes_in, failures_in
 from nomad_testkit.ec2.aws_proxy import aws_proxy
 from nomad_testkit.ec2.control import DESCRIPTION, FIRST_OPERATIONS, LOG, SECOND_OPERATIONS, CloudConfig, Connection
 from nomad_testkit.ec2.cut_off import ends
@@ -30,7 +31,7 @@ from nomad_testkit.ec2.machines.syscalls import closing_fd
 from nomad_testkit.ec2.registry.store import pull_variables
 from nomad_testkit.ec2.vpc.callers import callers, missing_filter
 from nomad_testkit.ec2.vpc.network import VPC, CloudAddresses
-from nomad_testkit.errors import Ec2Error, Requirement, errors_as
+from nomad_testkit.errors import Ec2Error, Requirement, errors_as, full_message
 from nomad_testkit.files.formats import read_facts
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.programs import missing, missing_machine
@@ -87,6 +88,10 @@ class EmbeddedEc2:
         """The path of the cloud's network namespace; empty for a cloud of an earlier release."""
         self._clients: dict[str, Any] = {}
         self._making = threading.Lock()
+        self._log: int | None = None
+        with contextlib.suppress(OSError):  # kept open, because a cloud that fails removes its folder
+            self._log = os.open(state_dir / LOG, os.O_RDONLY)
+            weakref.finalize(self, os.close, self._log)
         self._lease = Connection(state_dir, timeout=START_TIMEOUT)
         try:
             self._lease.ask("lease")
@@ -152,7 +157,8 @@ class EmbeddedEc2:
                         loading.join()
                         return cls(state_dir)
                 except Ec2Error as error:
-                    end = redact(log.read())[-3000:]
+                    written = log.read()
+                    end = "\n".join(crashes_in(written)) or redact(written)[-3000:]
                     raise Ec2Error(f"the embedded cloud did not start: {error}\n{end}") from error
 
     @classmethod
@@ -188,8 +194,28 @@ class EmbeddedEc2:
         return CloudAddresses(int(self.endpoint_url.split(".")[1]) - 31)
 
     def log(self) -> str:
-        """Return the cloud's own log."""
-        return (self.state_dir / LOG).read_text(errors="replace")
+        """Return the cloud's own log, even after its end."""
+        if self._log is None:
+            return ""
+        return os.pread(self._log, os.fstat(self._log).st_size, 0).decode(errors="replace")
+
+    def crashes(self) -> list[str]:
+        """List the unexpected exceptions in the cloud's processes, each with its stack."""
+        return crashes_in(self.log())
+
+    def note_crashes(self, error: BaseException) -> None:
+        """Add the cloud's unexpected exceptions to an error that they may have caused."""
+        for crash in self.crashes():
+            if crash not in full_message(error):
+                error.add_note(crash)
+
+    @contextlib.contextmanager
+    def _with_crashes(self) -> Iterator[None]:
+        try:
+            yield
+        except Ec2Error as error:
+            self.note_crashes(error)
+            raise
 
     def api_failures(self) -> list[str]:
         """List the API's server errors, dropped connections and retried requests, oldest first."""
@@ -334,12 +360,13 @@ class EmbeddedEc2:
     def _ask(self, operation: str, **arguments: object) -> Mapping[str, Any]:
         """Send a request on the connection that holds the lease."""
         self._require(operation)
-        return self._lease.ask(operation, **arguments)
+        with self._with_crashes():
+            return self._lease.ask(operation, **arguments)
 
     def _ask_apart(self, operation: str, **arguments: object) -> Mapping[str, Any]:
         """Send a request on a connection of its own, so that others need not wait for the answer."""
         self._require(operation)
-        with contextlib.closing(Connection(self.state_dir, timeout=COPY_TIMEOUT)) as connection:
+        with self._with_crashes(), contextlib.closing(Connection(self.state_dir, timeout=COPY_TIMEOUT)) as connection:
             return connection.ask(operation, **arguments)
 
     def _require(self, operation: str) -> None:
@@ -366,7 +393,8 @@ class EmbeddedEc2:
             link = Path(f"/sys/class/net/{self._addresses.link}")
             left = [str(path) for path in (self.state_dir, link) if path.exists()]
         if left:
-            raise Ec2Error(f"the embedded cloud ended, but left {', '.join(left)}")
+            with self._with_crashes():
+                raise Ec2Error(f"the embedded cloud ended, but left {', '.join(left)}")
 
     def close(self) -> None:
         """Give back the lease; the cloud ends with its last lease."""
@@ -375,7 +403,9 @@ class EmbeddedEc2:
     def __enter__(self) -> EmbeddedEc2:
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _kind: object = None, error: BaseException | None = None, *_: object) -> None:
+        if error is not None:
+            self.note_crashes(error)
         self.shutdown()
 
 

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit import programs
-from nomad_testkit.ec2.api_failures import LOG_FORMAT
+from nomad_testkit.ec2.api_failures import LOG_FORMAT, log_crash, log_uncaught
 from nomad_testkit.ec2.control import CloudConfig
 from nomad_testkit.ec2.cpu import cpu_by_owner
 from nomad_testkit.ec2.installer import Installer
@@ -63,6 +63,7 @@ def main() -> None:
         if child:
             _reap_until(child)
     logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
+    log_uncaught("its supervisor")
     logging.getLogger("werkzeug").setLevel(logging.WARNING)
     config = CloudConfig.from_json(sys.stdin.read())
     control = socket.socket(fileno=int(sys.argv[1]))
@@ -234,9 +235,13 @@ class Supervisor:
         return front
 
     def _accept(self, control: socket.socket) -> None:
-        while True:
-            connection, _ = control.accept()
-            threading.Thread(target=self._talk, args=(connection,), daemon=True).start()
+        try:
+            while True:
+                connection, _ = control.accept()
+                threading.Thread(target=self._talk, args=(connection,), daemon=True).start()
+        except Exception as error:  # clients would wait for answers until their timeouts
+            log_crash("its control socket", error)
+            os._exit(1)
 
     def _talk(self, connection: socket.socket) -> None:
         leased = False
@@ -264,6 +269,8 @@ class Supervisor:
             return operation(**{key: value for key, value in request.items() if key in known}) or {}
         except (TestkitError, OSError) as error:
             return {"error": str(error)}
+        except Exception as error:
+            return {"error": log_crash(f"`{name}`", error)}
 
     def _lease(self) -> None:
         with self._changed:

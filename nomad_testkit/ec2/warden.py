@@ -19,10 +19,12 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.ec2.access_key import SECRET_KEY
+from nomad_testkit.ec2.api_failures import LOG_FORMAT, log_crash, log_uncaught
 from nomad_testkit.ec2.control import DESCRIPTION, LOG, OPERATIONS, SOCKET, CloudConfig
 from nomad_testkit.ec2.indices import claim_first, folder_of, lock_indices
 from nomad_testkit.ec2.installer import start_installer
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
+from nomad_testkit.ec2.machines.syscalls import pidfd_open
 from nomad_testkit.ec2.vpc.callers import CallerFilter
 from nomad_testkit.ec2.vpc.egress import machine_addresses, open_egress
 from nomad_testkit.ec2.vpc.network import CloudAddresses, join_machine, leave_machine
@@ -32,6 +34,8 @@ from nomad_testkit.files.private import owner_only, replace_private
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 log = logging.getLogger(__name__)
+
+_READER_SECONDS = 10.0
 
 
 def main() -> None:
@@ -78,7 +82,8 @@ def _fork_into_background(state_dir: Path) -> bool:
     os.dup2(nothing, 0)
     os.dup2(output, 1)
     os.dup2(output, 2)
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(name)s: %(message)s")
+    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
+    log_uncaught("its warden")
     return False
 
 
@@ -120,9 +125,10 @@ class Warden:
             cloud.stdin.write(config.to_json())
             cloud.stdin.close()
             self._await_end(cloud)
-        except (TestkitError, OSError) as error:
-            log.error("%s", error)
+        except Exception as error:  # logged first: users read the log as soon as the cloud is gone
+            log_crash("its warden", error)
         finally:
+            control.close()
             if cloud is not None:
                 cloud.kill()
                 cloud.wait()
@@ -134,6 +140,8 @@ class Warden:
                 self._filter.close()
             with contextlib.suppress(TestkitError):
                 self._cgroups.destroy(Deadline.after(10))
+            # After an early failure, the process that wants the cloud may not have opened the log yet.
+            select.select([self._maker], [], [], _READER_SECONDS)
             with lock_indices():
                 shutil.rmtree(self._state_dir, ignore_errors=True)
 
@@ -169,7 +177,7 @@ class Warden:
 
     def _await_end(self, cloud: subprocess.Popen[str]) -> None:
         """Wait for the cloud to end; it is killed if its filter ends, so that other users can never reach it."""
-        ends = [os.pidfd_open(pid) for pid in (cloud.pid, *([self._filter.pid] if self._filter else ()))]
+        ends = [pidfd_open(pid) for pid in (cloud.pid, *([self._filter.pid] if self._filter else ()))]
         try:
             first, _, _ = select.select(ends, [], [])
         finally:

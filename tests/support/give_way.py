@@ -13,6 +13,7 @@ from pathlib import Path
 
 from nomad_testkit.ec2.control import DESCRIPTION
 from nomad_testkit.ec2.indices import STATE
+from nomad_testkit.ec2.machines.syscalls import pidfd_open
 
 NICE = 15
 POLL_SECONDS = 1.0
@@ -52,7 +53,7 @@ def set_nice(pid: int, nice: int) -> None:
 
 def watch(pid: int, has_to_give_way: Callable[[], bool], seconds: float = POLL_SECONDS) -> None:
     """Lower and restore the priority of a process until it exits."""
-    usual, ended = os.getpriority(os.PRIO_PROCESS, pid), os.pidfd_open(pid)
+    usual, ended = os.getpriority(os.PRIO_PROCESS, pid), pidfd_open(pid)
     recent = [False, False]
     while True:
         recent = [*recent[-2:], has_to_give_way()]

@@ -35,6 +35,7 @@ from nomad_testkit.ec2.api.run_instances import (
     metadata_options,
 )
 from nomad_testkit.ec2.api.user_data import formats_volumes, names_ens5
+from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG, MachineSpec, Size
 from nomad_testkit.errors import TestkitError
 
@@ -378,6 +379,9 @@ class Instances(Ec2Part):
                     log.exception("no image of %s", instance.id)
                     with self.hardware.lock:
                         image.fail(str(error))
+                except Exception as error:  # else the image would be pending for ever
+                    with self.hardware.lock:
+                        image.fail(log_crash("CreateImage", error))
                 else:
                     with self.hardware.lock:
                         image.state = "available"

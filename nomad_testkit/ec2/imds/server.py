@@ -10,6 +10,7 @@ import hmac
 import logging
 import secrets
 import socket
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -17,6 +18,7 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote, urlsplit
 
+from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.spec import InstanceView, Tree
 from nomad_testkit.errors import Ec2Error, errors_as
 
@@ -111,6 +113,8 @@ class MetadataService(ThreadingHTTPServer):
 
     def handle_error(self, request: object, client_address: object) -> None:
         log.debug("a request of %s ended early", client_address, exc_info=True)
+        if (error := sys.exception()) and not isinstance(error, OSError):
+            log_crash("its metadata service", error)
 
 
 class _Refused(Exception):

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.boot_budget import Slot
 from nomad_testkit.ec2.machines.nspawn.guest import NspawnGuest
 from nomad_testkit.ec2.machines.qemu.guest import QemuGuest
@@ -94,11 +95,11 @@ class Machine:
                 self._folder.mkdir()
                 self.guest.prepare()
             reason = self._boot_until_end()
-        except (TestkitError, OSError) as error:
+        except Exception as error:  # else the instance would be pending for ever
             log.exception("%s failed", self.spec.instance_id)
             with self._lock:
                 self._requested = PowerAction.TERMINATE
-            reason = f"{error}"
+            reason = f"{error}" if isinstance(error, TestkitError | OSError) else log_crash("a host's machine", error)
         with self._lock:
             # Decided here, once: later requests find the machine either stopped or being removed.
             self._resting = self._requested is not PowerAction.TERMINATE

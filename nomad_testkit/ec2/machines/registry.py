@@ -9,6 +9,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage, merged
 from nomad_testkit.ec2.machines.machine import Machine
@@ -116,6 +117,8 @@ class Machines:
                 work()
             except (TestkitError, OSError):
                 log.exception("could not %s", what)
+            except Exception as error:  # the executor would keep it to itself
+                log_crash(f"the attempt to {what}", error)
 
         self._queue.submit(run)
 

@@ -1,4 +1,7 @@
-"""Linux system calls that Python has no function for."""
+"""Linux system calls that Python has no function for.
+
+Builds for an old C library, such as conda-forge's, are also missing those for pidfds and memfds.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,8 @@ _OPEN_TREE_CLOEXEC = os.O_CLOEXEC
 _MOVE_MOUNT_F_EMPTY_PATH = 4
 _FSCONFIG_SET_FLAG, _FSCONFIG_SET_STRING, _FSCONFIG_CMD_CREATE = 0, 1, 6
 _AT_RECURSIVE, _MS_PRIVATE = 0x8000, 1 << 18
-_PIDFD_GETFD = 438
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN, _PIDFD_GETFD = 424, 434, 438
+_MFD_CLOEXEC = 1
 _MOUNT_ATTR_IDMAP = 0x100000
 MOUNT_ATTR_RDONLY, MOUNT_ATTR_NOSUID, MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC = 1, 2, 4, 8
 _RESOLVE_NO_MAGICLINKS = 0x02
@@ -154,9 +158,26 @@ def act_as(user: int) -> None:
     _libc.setfsuid(user)
 
 
+def pidfd_open(pid: int) -> int:
+    """Return a descriptor that becomes readable when a process exits. Raises ProcessLookupError."""
+    return call(_PIDFD_OPEN, f"process {pid}", ctypes.c_int(pid), ctypes.c_uint(0))
+
+
+def pidfd_send_signal(process: int, number: int) -> None:
+    """Signal the process behind a descriptor of `pidfd_open`. Raises ProcessLookupError."""
+    call(_PIDFD_SEND_SIGNAL, f"signal {number}", ctypes.c_int(process), ctypes.c_int(number), None, ctypes.c_uint(0))
+
+
+def memfd_create(name: str) -> int:
+    """Return the descriptor of a new file that is only in memory. Raises OSError."""
+    descriptor = int(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
+    _check(descriptor, name)
+    return descriptor
+
+
 def descriptor_of(pid: int, number: int) -> int:
     """Return a copy of another process's file descriptor, with the same access mode (pidfd_getfd(2))."""
-    with closing_fd(os.pidfd_open(pid)) as process:
+    with closing_fd(pidfd_open(pid)) as process:
         return call(_PIDFD_GETFD, f"descriptor {number}", ctypes.c_int(process), ctypes.c_int(number), ctypes.c_uint(0))
 
 

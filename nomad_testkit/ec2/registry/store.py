@@ -16,6 +16,7 @@ from concurrent.futures import Future
 from pathlib import Path
 
 from nomad_testkit import programs
+from nomad_testkit.ec2.machines.syscalls import memfd_create
 from nomad_testkit.ec2.registry.reference import DOCKER_HUB, Reference
 from nomad_testkit.ec2.registry.skopeo import STDIN, Skopeo
 from nomad_testkit.ec2.vpc.network import API_ADDRESS, MACHINE_LINK, apply_rules
@@ -160,7 +161,7 @@ class Store:
         self.start()
         # Only the host's own login counts, never one of this machine. It is in no file and no command line.
         registry = "https://index.docker.io/v1/" if image.registry == DOCKER_HUB else image.registry
-        with os.fdopen(os.memfd_create("login"), "wb") as file:
+        with os.fdopen(memfd_create("login"), "wb") as file:
             file.write(json.dumps({"auths": {registry: {"auth": login}}}).encode())
             file.flush()
             options = ("--src-authfile", STDIN) if login else ("--src-no-creds",)

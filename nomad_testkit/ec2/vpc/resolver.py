@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from dnslib import PTR, QTYPE, RCODE, RR, A, DNSLabel, DNSRecord
 from dnslib.server import DNSHandler, DNSLogger, DNSServer
 
+from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.spec import InstanceView
 from nomad_testkit.ec2.vpc.names import api_domains, is_api_name, private_domain, public_domain
 from nomad_testkit.ec2.vpc.network import API_ADDRESS, METADATA_ADDRESS
@@ -108,8 +109,8 @@ class Resolver:
             self._fill(reply, name)
             if outside and handler is not None and request.q.qtype == QTYPE.A and not _PROBES.fullmatch(name):
                 self._unresolved(handler.client_address[0], name)
-        except Exception:
-            log.exception("no answer for %s", request.q.qname)
+        except Exception as error:
+            log_crash("its resolver", error)
             reply.header.rcode = RCODE.SERVFAIL
         return reply
 

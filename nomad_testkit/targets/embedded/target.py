@@ -19,7 +19,7 @@ from nomad_testkit.ec2.machines.isolation import missing_isolation
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.stand_in import BOOTS
 from nomad_testkit.ec2.vpc.callers import missing_filter
-from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError
+from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError, full_message
 from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import EC2_OPTIONS, Settings
@@ -124,6 +124,7 @@ class EmbeddedTarget(OnEc2):
             _catch_up(target.ec2, stored)
             yield target
         except BaseException as error:
+            target.ec2.note_crashes(error)
             try:
                 target._leave()
             except TestkitError as second:
@@ -131,6 +132,8 @@ class EmbeddedTarget(OnEc2):
             raise
         else:
             target._leave()
+            for crash in target.ec2.crashes():
+                progress(crash)
 
     @classmethod
     @contextmanager
@@ -291,7 +294,7 @@ class EmbeddedTarget(OnEc2):
         try:
             self.ec2.stats()
         except Ec2Error as error:
-            return str(error)
+            return full_message(error)
         return None
 
     def describe(self) -> Mapping[str, Any]:

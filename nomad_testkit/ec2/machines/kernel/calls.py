@@ -6,7 +6,6 @@ import contextlib
 import ctypes
 import errno
 import fcntl
-import logging
 import os
 import select
 import struct
@@ -14,9 +13,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.syscalls import call, closing_fd
-
-log = logging.getLogger(__name__)
 
 _ARCHITECTURE, _SECCOMP, _NUMBERS = {
     "x86_64": (0xC000003E, 317, {302: "prlimit", 167: "swapon", 168: "swapoff", 285: "fallocate"}),
@@ -94,7 +92,7 @@ def _answer(listener: int, handle: Handler) -> None:
         result = handle(Call(_NUMBERS[number], pid, tuple(arguments)))
     except Exception as error:  # without an answer the host would hang
         if not isinstance(error, OSError):
-            log.exception("no answer for %s", _NUMBERS[number])
+            log_crash(f"the simulated {_NUMBERS[number]}", error)
         result = errno.EFAULT if _NUMBERS[number].startswith("swap") else None
     fcntl.ioctl(listener, _SEND, struct.pack("=QqiI", key, 0, -(result or 0), _CONTINUE if result is None else 0))
 

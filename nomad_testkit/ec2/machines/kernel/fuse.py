@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import logging
 import os
 import stat
 import struct
@@ -15,9 +14,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Protocol
 
+from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.syscalls import MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, open_file_system
-
-log = logging.getLogger(__name__)
 
 DEVICE = "/dev/fuse"
 _LOOKUP, _GETATTR, _SETATTR, _READLINK, _OPEN, _READ, _WRITE, _STATFS, _RELEASE = 1, 3, 4, 5, 14, 15, 16, 17, 18
@@ -103,8 +101,8 @@ class FileSystem:
             error, body = 0, self._carry_out(operation, self._paths[node], request[_HEAD.size :], user, pid)
         except OSError as refusal:
             error, body = refusal.errno or errno.EIO, b""
-        except Exception:  # without an answer the host would hang
-            log.exception("no answer for %r", self._paths[node])
+        except Exception as crash:  # without an answer the host would hang
+            log_crash(f"the simulated {self._paths[node]}", crash)
             error, body = errno.EIO, b""
         with contextlib.suppress(FileNotFoundError):
             os.write(self.device, struct.pack("=IiQ", 16 + len(body), -error, unique) + body)

@@ -27,7 +27,7 @@ from nomad_testkit.ec2.machines.nspawn.container import Container
 from nomad_testkit.ec2.machines.runtime import REACHABLE_GRACE, SHUTDOWN_GRACE, Cloud, Exit, PowerAction
 from nomad_testkit.ec2.machines.sizes import HostSize
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
-from nomad_testkit.ec2.machines.syscalls import detach_mount
+from nomad_testkit.ec2.machines.syscalls import detach_mount, pidfd_open, pidfd_send_signal
 from nomad_testkit.ec2.machines.volume_tools import install_tools, link_mount
 from nomad_testkit.ec2.machines.volumes import AttachedVolume
 from nomad_testkit.ec2.vpc.network import HostLink
@@ -150,14 +150,14 @@ class NspawnGuest:
     def _cut_power(self, leader: int, number: int) -> None:
         """Kill a host if it does not shut down in time. Repeat the signal: an init that has just started drops it."""
         try:
-            ended = os.pidfd_open(leader)
+            ended = pidfd_open(leader)
         except ProcessLookupError:
             return
         grace, repeat = Deadline.after(SHUTDOWN_GRACE), Deadline.after(_REPEAT_SECONDS)
         with os.fdopen(ended), contextlib.suppress(ProcessLookupError, FileNotFoundError):
             while not select.select([ended], [], [], _SHUTDOWN_LOOK)[0]:
                 if grace.passed or repeat.passed:
-                    signal.pidfd_send_signal(ended, signal.SIGKILL if grace.passed else number)
+                    pidfd_send_signal(ended, signal.SIGKILL if grace.passed else number)
                     repeat = Deadline.after(_REPEAT_SECONDS)
                 if Path(f"/proc/{leader}/comm").read_text().startswith("systemd-shutd"):
                     grace = Deadline(min(grace.at, Deadline.after(LEFTOVER_GRACE).at))
