@@ -3,7 +3,6 @@
 import os
 from pathlib import Path
 
-import pytest
 from ec2_box import Launch
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
@@ -47,7 +46,7 @@ def test_a_type_larger_than_the_machine_has_its_whole_speed_in_processors_that_e
         speeds = box.run("cat /sys/devices/system/cpu/cpu*/cpufreq/base_frequency").split()
         mhz = float(box.run("awk '/^cpu MHz/ {print $4; exit}' /proc/cpuinfo || true") or 0)
         assert len(speeds) == len(os.sched_getaffinity(0)) < 96
-        assert sum(map(int, speeds)) / 96_000 == pytest.approx(mhz, abs=1)
+        assert 3100 <= round(sum(map(int, speeds)) / 96_000) <= mhz  # the type has 3.1 GHz
         assert "Socket(s): 1" in " ".join(box.run("lscpu").split())
 
 

@@ -36,7 +36,7 @@ from nomad_testkit.ec2.api.run_instances import (
 )
 from nomad_testkit.ec2.api.user_data import formats_volumes, names_ens5
 from nomad_testkit.ec2.api_failures import log_crash
-from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG, MachineSpec, Size
+from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG, USUAL_MHZ, MachineSpec, Size
 from nomad_testkit.errors import TestkitError
 
 log = logging.getLogger(__name__)
@@ -244,6 +244,7 @@ class Instances(Ec2Part):
     def _launch(self, instance: CloudInstance) -> None:
         root = instance.block_device_mapping[instance.root_device_name]
         kind = INSTANCE_TYPES[instance.instance_type]
+        mhz = round(kind["ProcessorInfo"].get("SustainedClockSpeedInGhz", 0) * 1000) or USUAL_MHZ
         nitro, link = kind.get("Hypervisor") != "xen", instance.nics[0].link
         spec = MachineSpec(
             instance_id=instance.id,
@@ -253,7 +254,7 @@ class Instances(Ec2Part):
             root_volume_gib=int(root.size),
             volumes=self.data_volumes(instance),
             links=tuple(nic.link for index, nic in instance.nics.items() if index > 0),
-            size=Size(kind["MemoryInfo"]["SizeInMiB"], kind["VCpuInfo"]["DefaultVCpus"]),
+            size=Size(kind["MemoryInfo"]["SizeInMiB"], kind["VCpuInfo"]["DefaultVCpus"], mhz),
             nvme=nitro,
             is_virtual={tag["key"]: tag["value"] for tag in instance.get_tags()}.get(RUNTIME_TAG) == QEMU,
             instance_type=instance.instance_type,

@@ -4,6 +4,9 @@ A host's disk is a tmpfs, which the kernel counts as memory of the host. So the 
 and is lowered while the processes alone take more than the type has.
 
 A type may be larger than this machine. Its hosts then see its size, as on a hypervisor that is overcommitted.
+
+Processors have the type's speed, or the machine's if that is higher: users' jobs may rely on it. Nomad reads the speed
+from cpufreq in /sys, else from /proc/cpuinfo. A virtual machine on ARM has it in neither.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import logging
+import math
 import os
 import re
 import threading
@@ -28,6 +32,8 @@ _INTERVAL = 1.0
 
 
 _PROCESSORS = "/sys/devices/system/cpu"
+_CPUINFO, _CPUFREQ = Path("/proc/cpuinfo"), Path(_PROCESSORS, "cpu0/cpufreq")
+_SPEED = re.compile(r"^cpu MHz\s*: ([\d.]+)\n", re.MULTILINE)
 
 
 class HostSize:
@@ -47,21 +53,24 @@ class HostSize:
         self._meminfo = folder / "meminfo"
         self._limit: Path | None = None
         self._usage, self._stat = Path(), Path()
-        machine = Path("/proc/cpuinfo").read_text()
+        machine = _CPUINFO.read_text()
+        base, peak = _cpufreq("base_frequency"), _cpufreq("cpuinfo_max_freq")
+        mhz = max(size.mhz, _speed_in(machine))
         shown = f"0-{size.processors - 1}\n".replace("0-0", "0")
         files = {
             "/proc/meminfo": meminfo(self._memory),
-            "/proc/cpuinfo": cpuinfo(machine, processors, size.processors),
+            "/proc/cpuinfo": with_speed(cpuinfo(machine, processors, size.processors), max(mhz, peak)),
             f"{_PROCESSORS}/online": shown,
         }
         self._files = {target: folder / Path(target).name for target in files}
         for target, text in files.items():
             self._files[target].write_text(text)
-        if size.processors > len(processors):
+        is_larger = size.processors > len(processors)
+        if is_larger or 0 < (base or peak) < size.mhz:
             del self._files[f"{_PROCESSORS}/online"]
             self._files[_PROCESSORS] = folder / "cpu"
-            speed = re.search(r"cpu MHz\s*: (\d+)", machine)
-            _write_processors(folder / "cpu", shown, processors, size.processors, int(speed[1]) if speed else 2500)
+            present = processors if is_larger else list(range(size.processors))
+            _write_processors(folder / "cpu", shown, present, size.processors, mhz)
 
     def apply(self, cgroups: Iterable[Path]) -> None:
         """Limit the host, whose cgroups are new."""
@@ -152,8 +161,33 @@ class HostSizes:
                     self._hosts.discard(host)
 
 
+def show_speed(init: int, size: Size, folder: Path) -> None:
+    """Let a host without limits, whose init has this pid, see all of the machine's processors with a speed."""
+    machine = _CPUINFO.read_text()
+    (folder / "cpuinfo").write_text(with_speed(machine, max(size.mhz, _speed_in(machine))))
+    show_files(init, {"/proc/cpuinfo": folder / "cpuinfo"})
+
+
+def with_speed(text: str, mhz: int) -> str:
+    """Give each processor in a /proc/cpuinfo this speed."""
+    return re.sub(r"(?m)^processor\s*: \d+\n", rf"\g<0>cpu MHz\t\t: {mhz}.000\n", _SPEED.sub("", text))
+
+
+def _speed_in(text: str) -> int:
+    """Return the highest speed in a /proc/cpuinfo, or 0."""
+    return max((math.ceil(float(speed)) for speed in _SPEED.findall(text)), default=0)
+
+
+def _cpufreq(name: str) -> int:
+    """Return a speed of the machine's driver in MHz, or 0."""
+    try:
+        return int((_CPUFREQ / name).read_text()) // 1000
+    except (OSError, ValueError):
+        return 0
+
+
 def _write_processors(folder: Path, shown: str, present: list[int], count: int, mhz: int) -> None:
-    """Write /sys/devices/system/cpu for a type that has more processors than this machine.
+    """Write /sys/devices/system/cpu for a type that has more or faster processors than this machine.
 
     Nomad since 1.7 adds up the speeds of processors, and gives its cpusets those that have one. The kernel refuses
     those that the machine lacks. So only the present ones have a speed: their part of the sum.

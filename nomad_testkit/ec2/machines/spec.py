@@ -15,6 +15,8 @@ EXPLANATION = "embedded EC2: "
 POWERED_ON = f"{EXPLANATION}the virtual machine is powered on"
 """Begins the console output of each boot of a virtual machine."""
 NO_EGRESS = "hosts reach the internet only with --nomad-egress"
+USUAL_MHZ = 2500
+"""For the oldest instance types, whose speed AWS does not state."""
 RUNTIME_TAG, QEMU = "nomad-testkit-runtime", "qemu"
 """An instance that is launched with this tag and value is a virtual machine; any other is a container."""
 
@@ -25,6 +27,8 @@ class Size:
 
     memory_mib: int
     processors: int
+    mhz: int = USUAL_MHZ
+    """The sustained speed of each processor."""
 
 
 @dataclass(frozen=True, slots=True)

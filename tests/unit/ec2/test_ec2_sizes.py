@@ -1,8 +1,10 @@
 import os
+import re
 from pathlib import Path
 
 import pytest
 
+from nomad_testkit.ec2.machines import sizes as module
 from nomad_testkit.ec2.machines.sizes import HostSize, HostSizes
 from nomad_testkit.ec2.machines.spec import Size
 
@@ -76,3 +78,38 @@ def test_hosts_get_the_first_processors_or_none_of_them(tmp_path: Path, monkeypa
         folder.mkdir()
         chosen.append(sizes.take(Size(1024, count), folder, set()).processors)
     assert chosen == ["0", "2,3", "4", "0,1", "0,1,2,3", "4", "0,1,2,3,4,5", "0"]
+
+
+APPLE_SILICON = (
+    "BogoMIPS\t: 48.00\nFeatures\t: fp asimd evtstrm aes pmull sha1 sha2 crc32 atomics\nCPU implementer\t: 0x61\n"
+    "CPU architecture: 8\nCPU variant\t: 0x0\nCPU part\t: 0x000\nCPU revision\t: 0\n"
+)
+
+
+@pytest.mark.parametrize(
+    ("stanza", "cpufreq", "mhz", "in_sysfs"),
+    [
+        (APPLE_SILICON, "", 2600, []),
+        ("cpu MHz\t\t: 1995.312\n", "", 2600, []),
+        ("cpu MHz\t\t: 3243.700\n", "", 3244, []),
+        (APPLE_SILICON, "1800000", 2600, [2600000, 2600000]),
+    ],
+    ids=["no speed", "slower", "faster", "slower by its driver"],
+)
+def test_a_host_has_at_least_the_speed_of_its_type(
+    stanza: str, cpufreq: str, mhz: int, in_sysfs: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "machine").write_text("".join(f"processor\t: {number}\n{stanza}\n" for number in range(4)))
+    (tmp_path / "cpuinfo_max_freq").write_text(cpufreq)
+    monkeypatch.setattr(module, "_CPUINFO", tmp_path / "machine")
+    monkeypatch.setattr(module, "_CPUFREQ", tmp_path)
+    monkeypatch.setattr(module, "show_files", lambda *_: None)
+
+    def speeds() -> list[float]:
+        return list(map(float, re.findall(r"(?m)^cpu MHz\t\t: (.*)", (tmp_path / "cpuinfo").read_text())))
+
+    HostSize(Size(1024, 2, 2600), [2, 3], tmp_path, set())
+    assert speeds() == [mhz] * 2
+    assert [int(file.read_text()) for file in tmp_path.glob("cpu/cpu[01]/cpufreq/base_frequency")] == in_sysfs
+    module.show_speed(1, Size(1024, 2, 2600), tmp_path)
+    assert speeds() == [mhz] * 4

@@ -25,7 +25,7 @@ from nomad_testkit.ec2.machines.nspawn.attachments import Attachments, unless_en
 from nomad_testkit.ec2.machines.nspawn.boot_tools import describe_disk, install_boot_tools
 from nomad_testkit.ec2.machines.nspawn.container import Container
 from nomad_testkit.ec2.machines.runtime import REACHABLE_GRACE, SHUTDOWN_GRACE, Cloud, Exit, PowerAction
-from nomad_testkit.ec2.machines.sizes import HostSize
+from nomad_testkit.ec2.machines.sizes import HostSize, show_speed
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
 from nomad_testkit.ec2.machines.syscalls import detach_mount, pidfd_open, pidfd_send_signal
 from nomad_testkit.ec2.machines.volume_tools import install_tools, link_mount
@@ -254,6 +254,8 @@ class NspawnGuest:
                 show_sysfs(leader)
             if self._size:
                 self._size.show(leader)
+            elif self.spec.size:
+                show_speed(leader, self.spec.size, self._folder)
             self._kernel.show(leader)
 
     def _container(self) -> Container:
