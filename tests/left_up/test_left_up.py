@@ -1,25 +1,17 @@
 """Clusters and an AMI that an earlier release left up: this release uses them, spares them, and takes them down."""
 
 import json
-import shutil
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from commits import commit_all
-from earlier_releases import CHECKOUT, LAST_RELEASE, RELEASES, Release, installed
+from earlier_releases import ARCHIVE, LAST_RELEASE, RELEASES, Release, installed, releases_with
 from plain_agents import PlainCluster, call, network
+from release_states import ACCEPTANCES, check_out, copy_files, turn_red
 from tutorial import with_opentofu, write_tutorial
 
-from nomad_testkit.files.git import git
-
-WITHOUT_CONNECT = ("0.1", "0.2")
-WITH_BASELINES = ("0.6", "0.7")
-WITH_ACCEPTANCES = sorted(
-    file.parents[1].name for file in CHECKOUT.glob("tests/releases/*/red-night/nomad-accepted.toml")
-)
 CORRECTED_KEYS = {".variables.AWS_SECRET_ACCESS_KEY"}
 """Keys that `--json` must not print: 0.1 printed this secret, and `env` names its file instead."""
 SMALL = ("--servers", "1", "--timeout", "600")
@@ -106,7 +98,7 @@ def test_a_cluster_is_taken_down(today: Release, kept: str) -> None:
     assert today.kit("cloud", "list").startswith("no embedded EC2 is up")
 
 
-@pytest.mark.parametrize("release", [release for release in RELEASES if release not in WITHOUT_CONNECT])
+@pytest.mark.parametrize("release", releases_with("connected"))
 def test_a_connected_cluster_is_used_and_forgotten(release: str, tmp_path: Path) -> None:
     """With ACLs and mutual TLS, so that the stored connection has to get the token and the certificates."""
     earlier = installed(release, tmp_path)
@@ -127,7 +119,7 @@ def test_a_connected_cluster_is_used_and_forgotten(release: str, tmp_path: Path)
         assert "nothing was destroyed" in call(inside, env, "down", "prod").stdout
 
 
-@pytest.mark.parametrize("release", WITH_BASELINES)
+@pytest.mark.parametrize("release", releases_with("night"))
 def test_a_night_goes_on_from_the_last_good_one(release: str, tmp_path: Path) -> None:
     earlier = installed(release, tmp_path)
     write_tutorial(earlier.folder)
@@ -142,27 +134,19 @@ def test_a_night_goes_on_from_the_last_good_one(release: str, tmp_path: Path) ->
     assert json_keys(first) <= json_keys(second)
 
 
-@pytest.mark.parametrize("release", WITH_ACCEPTANCES)
+@pytest.mark.parametrize("release", releases_with("red-night"))
 def test_a_night_passes_with_what_the_earlier_release_has_accepted(release: str, tmp_path: Path) -> None:
     """The earlier release has the last good night, and this one finds the failures of its archived red night."""
-    earlier, archive = installed(release, tmp_path), CHECKOUT / "tests/releases" / release
-    shutil.copytree(archive / "repositories/tutorial", earlier.folder, dirs_exist_ok=True)
-    commit_all(shutil.copytree(archive / "repositories/queue", tmp_path / "queue"))
-    services = earlier.folder / "terraform/services.tf"
+    earlier = installed(release, tmp_path)
+    tutorial = check_out(ARCHIVE / release / "repositories", earlier.folder)
     environment = {**earlier.environment, **with_opentofu(tmp_path)}
-    (earlier.folder / ".gitignore").write_text("nomad-artifacts\n")
 
     def night(programs: Path) -> Any:
-        commit_all(earlier.folder)
-        return json.loads(Release(programs, earlier.folder, environment).kit("nightly", "--culprit-time=0", "--json"))
+        return json.loads(Release(programs, tutorial, environment).kit("nightly", "--culprit-time=0", "--json"))
 
-    archived = services.read_text()
-    services.write_text(archived.replace("/srv", str(tmp_path)))
     night(earlier.programs)
-    services.write_text(archived)
-    git(earlier.folder, "apply", str(archive / "repositories/red.patch"))
-    services.write_text(services.read_text().replace("/srv", str(tmp_path)))
-    shutil.copy(archive / "red-night/nomad-accepted.toml", earlier.folder)
+    copy_files(ARCHIVE / release / "red-night", tutorial, *ACCEPTANCES)
+    turn_red(tutorial)
     verdict = night(Path(sys.executable).parent)
     assert verdict["releasable"]
     assert {one["state"] for one in verdict["acceptances"]} == {"used"}

@@ -8,6 +8,7 @@ import json
 from pathlib import Path
 
 import pytest
+from earlier_releases import releases_with
 from release_failures import FAMILIES, failures_in
 from release_wording import Source, kinds_in, lost_texts, pins_of, read_source, texts_in
 
@@ -16,20 +17,22 @@ from nomad_testkit.results.accepted_file import read_accepted
 from nomad_testkit.results.coverage import reworded
 
 HERE = Path(__file__).parent
-RELEASES = sorted(path.parent.name for path in HERE.glob("*/failures.toml"))
+RELEASES = releases_with("failures.toml")
 
 NO_FAILURE: dict[tuple[str, str], str] = {
     ("facts_of_hosts", "config nomad"): "a limit that is lowered to a value of the team's is only a change",
 }
 """By family and case, why what an earlier release has reported is no failure."""
-COVERED_TOO_MUCH = {("upgrade_plans", "servers are destroyed"), ("upgrade_plans", "servers move")}
+COVERED_TOO_MUCH = {("0.7", "upgrade_plans", "servers are destroyed"), ("0.7", "upgrade_plans", "servers move")}
 """The cases whose entries no longer match, since they leave out which of several resources is destroyed."""
 _OF_THE_WRITER = (1, "only `accept` had it")
 _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
 _IN_WORDS = "a function of `words` gives the same text"
 _OF_A_UNIT = (1, "`unit_properties` makes this query; only a broken host would have quoted it")
 _OF_A_CAUSE = (1, "it was only in a cause, whose result has values of its own")
-RETIRED: dict[str, tuple[int, str]] = {
+RETIRED: dict[str, dict[str, tuple[int, str]]] = {}
+"""By the last release that had them, how many copies of a pinned text are gone, and why no acceptance needs them."""
+RETIRED["0.7"] = {
     "in {}, ": _OF_A_CAUSE,
     "on {}, ": _OF_A_CAUSE,
     "{}: {} is gone{}": _OF_A_CAUSE,
@@ -75,26 +78,10 @@ RETIRED: dict[str, tuple[int, str]] = {
     "apt containerd dhcp dnf docker dpkg rpm systemd yum": _OF_A_DIFF,
     "find {} -xdev -name __pycache__ -prune -o -printf '{}' \\( {} \\) -prune": _OF_A_DIFF,
 }
-"""For a pinned text, how many of its copies may be gone, and why no acceptance needs them."""
 RETIRED_KINDS = {"Difference(the configuration, {}, {})": "its key is passed by name; `configurations` pins its ids"}
 """For a pinned kind, why no acceptance needs it."""
-NEW_KINDS: set[str] = {
-    "Cause(job-crashed)",
-    "Result(once, {})",
-    "Delta(the job)",
-    "Difference(the configuration, {})",
-    "Difference(the team's jobs, {}, the job)",
-    "Difference({}, {} {}, {})",
-    "Difference({}, {})",
-    "Result(check, {}: {})",
-    "Result(defect, changed-at-boot: {})",
-    "Result(defect, job-over-limit: max_kill_timeout)",
-    "Result(defect, load-balancer: {})",
-    "Result(defect, the next host)",
-    "Result(defect, too-few-hosts: {})",
-    "the test test_cluster::test_it_has_the_requested_size",
-}
-"""The kinds that no archived release has. Empty it once the release is archived."""
+NEW_KINDS = (HERE / "new_kinds.txt").read_text().splitlines()
+"""The kinds that no archived release has."""
 
 WHAT_TO_DO = """
 Users' acceptances hold these, so their nights would turn red. Keep the id. If you reword the first line of a message,
@@ -113,7 +100,7 @@ def test_acceptances_still_match(family: str, monkeypatch: pytest.MonkeyPatch) -
         for one in pinned:
             failures = today.get(one.example, [])
             is_matched = any(accepting(failure, [one], utc_today()) for failure in failures)
-            if (family, one.example) in COVERED_TOO_MUCH:
+            if (release, family, one.example) in COVERED_TOO_MUCH:
                 assert not is_matched
             elif not is_matched and (family, one.example) not in NO_FAILURE:
                 found = [(failure.subject, failure.values) for failure in failures]
@@ -134,16 +121,18 @@ def test_the_wording_and_the_kinds_of_failures_stay() -> None:
     for release in RELEASES:
         pins = json.loads((HERE / release / "wording.json").read_text(encoding="utf-8"))
         known.update(pins["kinds"])
+        since = [RETIRED.get(one, {}) for one in RELEASES[RELEASES.index(release) :]]
         for file, text, gone in lost_texts(pins, texts):
             is_migrated = reworded(text) != text and reworded(text) in texts.get(file, ())
-            if not is_migrated and gone > RETIRED.get(text, (0, ""))[0]:
+            if not is_migrated and gone > sum(retired[text][0] for retired in since if text in retired):
                 changed.append(f"{release} has {text!r} in {file}; copies that are gone: {gone}")
         changed += [f"{release} has the kind {kind}" for kind in {*pins["kinds"]} - kinds - RETIRED_KINDS.keys()]
     advice = "If it is migrated, or was never a part of an id or a value, add it to RETIRED or RETIRED_KINDS."
     assert not changed, "\n".join([*changed, WHAT_TO_DO, advice])
     assert not kinds - known, (
         f"These kinds of failures are new: {sorted(kinds - known)}. Their ids and values are final once they are "
-        "released. Add each to NEW_KINDS and, if code computes its values, a case to tests/support/release_failures.py."
+        "released. Add each to tests/releases/new_kinds.txt and, if code computes its values, a case to "
+        "tests/support/release_failures.py."
     )
 
 

@@ -5,7 +5,7 @@ that night's night.json, and the file of its setting nomad_baseline.
 
 Since 0.7 that night is of `repositories/tutorial`, which adds a further example and a module from the git repository
 `repositories/queue`. `red-night` is of the next night, after `repositories/red.patch`: its verdict, its records, the
-state's `versions`, and the file that `nomad-testkit accept --all` then wrote. `tox -e left-up` repeats that night with
+state's `versions`, and what `nomad-testkit accept --all` then wrote. `tox -e left-up` repeats that night with
 this release.
 """
 
@@ -17,6 +17,7 @@ from unittest.mock import Mock
 
 import pytest
 from command_line import json_answer
+from release_states import ACCEPTANCES, copy_files
 
 from nomad_testkit import Settings
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
@@ -73,7 +74,7 @@ def release(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.
     folder: Path = request.param.parent
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(shutil.copytree(folder / "night", tmp_path / "state")))
     monkeypatch.chdir(shutil.copytree(folder / "repositories/tutorial", tmp_path / NAME))
-    shutil.copy(request.param / "nomad-accepted.toml", Path())
+    copy_files(request.param, Path(), *ACCEPTANCES)
     return folder
 
 
@@ -158,9 +159,12 @@ def test_the_failures_of_the_red_night_are_accepted(release: Path, project: Proj
 
 
 def test_accept_reads_the_red_nights_verdict_and_has_nothing_to_add(release: Path) -> None:
-    file, options = Path("nomad-accepted.toml"), ("--all", "--reason", "Again.")
+    def accepted(folder: Path) -> dict[str, str]:
+        return {file.name: file.read_text() for pattern in ACCEPTANCES for file in folder.glob(pattern)}
+
+    options = ("--all", "--reason", "Again.")
     assert not json_answer("accept", *options, "--from", str(release / "red-night/night.json"))["accepted"]
-    assert file.read_text() == (release / "red-night" / file).read_text()
+    assert accepted(Path()) == accepted(release / "red-night")
 
 
 def test_the_losses_that_this_release_finds_in_the_red_night_are_accepted(release: Path, project: Project) -> None:

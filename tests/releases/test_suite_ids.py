@@ -1,4 +1,4 @@
-"""The ids of each release's bundled tests stay valid in a command line. `suite_ids/` lists them."""
+"""The ids of each release's bundled tests stay valid in a command line. Its `suite_ids.txt` lists them."""
 
 import tomllib
 from pathlib import Path
@@ -9,9 +9,7 @@ from fake_clusters import deployments_alone, run
 from nomad_testkit.plugin.moved_tests import SUITE
 
 ROOT = Path(__file__).parents[2]
-IDS = sorted(
-    {line for file in Path(__file__).with_name("suite_ids").iterdir() for line in file.read_text().splitlines()}
-)
+IDS = sorted({line for file in Path(__file__).parent.glob("*/suite_ids.txt") for line in file.read_text().splitlines()})
 CLUSTER, FAULTS = "nomad_testkit.suite.test_cluster", "nomad_testkit.suite.test_faults"
 OLD, NEW = "test_a_service_runs_on_every_client", "test_services_run_on_every_client"
 MOVED = "test_bad_input_is_refused_and_nothing_is_touched"

@@ -8,17 +8,18 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from own_packer import get_packer
+from packaging.version import Version
 
 CHECKOUT = Path(__file__).parents[2]
-RELEASES = {
-    "0.1": "d6973f5",
-    "0.2": "640c02b",
-    "0.3": "9c87e51c",
-    "0.4": "a9a73895",
-    "0.5": "ae23439a",
-    "0.6": "94a244e8",
-    "0.7": "3083159e",
-}
+ARCHIVE = CHECKOUT / "tests/releases"
+
+
+def releases_with(name: str) -> list[str]:
+    """List the releases whose archive has this file or folder, oldest first."""
+    return sorted((path.parent.name for path in ARCHIVE.glob(f"[0-9]*/{name}")), key=Version)
+
+
+RELEASES = {release: (ARCHIVE / release / "commit").read_text().strip() for release in releases_with("commit")}
 LAST_RELEASE = list(RELEASES)[-1]
 
 
@@ -52,15 +53,24 @@ def uv(*words: str | Path) -> None:
     subprocess.run(["uv", *words], check=True)
 
 
+def extract(commit: str, folder: Path, *paths: str) -> Path:
+    """Write the files of a commit, or only some paths of it, to a new folder."""
+    folder.mkdir()
+    packed = subprocess.run(["git", "-C", CHECKOUT, "archive", commit, *paths], capture_output=True, check=False)
+    assert packed.returncode == 0, f"expected a clone with the whole history: {packed.stderr.decode()}"
+    subprocess.run(["tar", "--extract", "--directory", folder], input=packed.stdout, check=True)
+    return folder
+
+
 def installed(release: str, folder: Path) -> Release:
     """Install an earlier release from its commit, with a state folder of its own."""
-    source, venv, empty = folder / "source", folder / "venv", folder / "empty"
-    for made in (source, empty):
-        made.mkdir()
-    commit = RELEASES[release]
-    packed = subprocess.run(["git", "-C", CHECKOUT, "archive", commit], capture_output=True, check=False)
-    assert packed.returncode == 0, f"expected a clone with the whole history: {packed.stderr.decode()}"
-    subprocess.run(["tar", "--extract", "--directory", source], input=packed.stdout, check=True)
+    return installed_commit(RELEASES[release], folder)
+
+
+def installed_commit(commit: str, folder: Path) -> Release:
+    """Install a commit, whose files are then in `folder`/source."""
+    source, venv, empty = extract(commit, folder / "source"), folder / "venv", folder / "empty"
+    empty.mkdir()
     # With this file these releases ask GitHub for a plugin that the tests' Packer has built in.
     (source / "examples/nomad-consul-ami/plugins.pkr.hcl").unlink()
     uv("venv", "--quiet", "--python", sys.executable, venv)
