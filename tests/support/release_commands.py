@@ -1,6 +1,6 @@
 """List the command lines that the pages of a checkout show, without their pipes and redirections.
 
-Give it the checkout of a release, and redirect what it prints to ``tests/releases/N/commands.txt``.
+`archive_release` gives it the checkout of a release, and stores what it prints as ``commands.txt``.
 """
 
 import re

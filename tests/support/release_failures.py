@@ -1,7 +1,7 @@
 """Small inputs that make the real code fail in each way, so that a test can compare the failures of two releases.
 
-Run it with the Python of an environment that has the release, and give it ``tests/releases/N/failures.toml``. It writes
-an acceptance of each failure. Add cases freely, but change no input of one that an archived release has run.
+`archive_release` runs it with the release, to write an acceptance of each failure to ``failures.toml``. Add cases
+freely, but change no input of one that an archived release has run.
 """
 
 import re

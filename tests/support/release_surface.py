@@ -1,7 +1,6 @@
 """List what a release lets its users write, a line each: names with their arguments, commands, settings, fixtures.
 
-Run it with the Python of an environment that has the release, and redirect what it prints to
-``tests/releases/N/surface.txt``.
+`archive_release` runs it with the release, and stores what it prints as ``surface.txt``.
 """
 
 import importlib

@@ -3,8 +3,7 @@
 There are too many checks, rules and errors to make each one fail. So this takes each text from which their sentences
 are built, with ``{}`` for what is filled in. It takes too many rather than too few.
 
-Run it with the Python of an environment that has the release, and redirect what it prints to
-``tests/releases/N/wording.json``.
+`archive_release` runs it with the release, and stores what it prints as ``wording.json``.
 """
 
 import ast
