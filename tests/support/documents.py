@@ -44,18 +44,19 @@ class Block:
     notes: Mapping[str, str] = field(default_factory=dict)
 
     def __str__(self) -> str:
-        return f"{self.page.relative_to(ROOT)}:{self.line}"
+        return f"{self.page}:{self.line}".removeprefix(f"{ROOT}/")
 
     @property
     def runs(self) -> bool:
         return self.language == COMMANDS and "not run" not in self.notes
 
 
-def pages() -> list[Path]:
+def pages(root: Path = ROOT) -> list[Path]:
     """List the pages that are written by hand."""
-    folders = (DOCS, DOCS / "how-to", DOCS / "explanation", DOCS / "reference" / "tables")
+    docs = root / "docs"
+    folders = (docs, docs / "how-to", docs / "explanation", docs / "reference" / "tables")
     written = [path for folder in folders for path in folder.glob("*.md")]
-    return [ROOT / "README.md", *sorted(written), *sorted((ROOT / "examples").rglob("README.md"))]
+    return [root / "README.md", *sorted(written), *sorted((root / "examples").rglob("README.md"))]
 
 
 def tokens(page: Path) -> list[Token]:

@@ -9,9 +9,9 @@ from opentofu import cli_configuration, get_opentofu, get_provider_mirror
 from nomad_testkit.downloads.cache import Cache
 
 
-def write_tutorial(folder: Path) -> None:
+def write_tutorial(folder: Path, docs: Path = DOCS) -> None:
     """Write the files that the tutorial tells its reader to save."""
-    for block in blocks(DOCS / "tutorial.md"):
+    for block in blocks(docs / "tutorial.md"):
         if name := block.notes.get("file"):
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(block.text)
