@@ -11,7 +11,16 @@ import click
 from nomad_testkit import setup
 from nomad_testkit.cli.group import answer, fail_if, json_option, main, say, with_own_options
 from nomad_testkit.cli.options import repository_files, settings_of, settings_options
-from nomad_testkit.errors import FOUND, LATER, MISSING, PreflightError, Requirement
+from nomad_testkit.errors import (
+    FOUND,
+    LATER,
+    MISSING,
+    PreflightError,
+    Requirement,
+    TestkitError,
+    UsageError,
+    full_message,
+)
 from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.onboarding.bug_report import bug_report_facts
 from nomad_testkit.onboarding.project_needs import on_demand_in_use, project_needs
@@ -31,19 +40,15 @@ def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: 
     """Check the requirements of a deployment, and show how to fix those that are not met.
 
     The repository's settings decide what is required, such as Packer for nomad_template. If nothing is missing, the
-    command boots one embedded host and runs a task on it, as a test of this machine.
+    command tests this machine: it builds the image with the agents unless that is cached, deploys one server and one
+    client, and runs a job.
 
     Attach the output to a bug report. It describes the machine, with versions and paths but without secrets.
 
     The exit code is 1 if anything required is missing.
     """
     settings = settings_of(given, ini=(ini := repository_files()))
-    needs = findings(settings, ini)
-    if fix:
-        mend(settings, ini, needs, optional=with_optional)
-        needs = findings(settings, ini)
-    if not _missing(needs):
-        needs = [need.prove() if need.prove else need for need in needs]
+    needs = _examine(settings, ini, fix=fix, optional=with_optional)
     # The URL of a mirror or a proxy may have a password.
     needs = [replace(need, where=redact(need.where), remedy=redact(need.remedy)) for need in needs]
     missing = _missing(needs)
@@ -51,7 +56,8 @@ def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: 
     lines = []
     for need in missing if quiet else needs:
         mark = "-" if need.optional and need.state == MISSING else marks[need.state]
-        lines.append(f"{mark:8} {need.what}" + (f": {need.where}" if need.where else ""))
+        where = need.where.replace("\n", "\n" + " " * 11)
+        lines.append(f"{mark:8} {need.what}" + (f": {where}" if where else ""))
         if need.remedy and need.state != FOUND:
             lines.append(f"{'':9}{with_own_options(need.remedy)}")
     about = bug_report_facts(settings, ini)
@@ -62,6 +68,44 @@ def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: 
     facts = {"ready": not missing, "findings": list(map(_described, needs)), "about": about}
     answer(facts, "\n".join(lines), as_json=as_json)
     fail_if(bool(missing))
+
+
+def _examine(settings: Settings, ini: IniFiles, *, fix: bool, optional: bool) -> list[Requirement]:
+    """List, mend and prove the requirements. An error becomes a finding, unless the settings are at fault."""
+    needs: list[Requirement] = []
+    try:
+        needs = findings(settings, ini)
+        if fix:
+            try:
+                mend(settings, ini, needs, optional=optional)
+            finally:
+                needs = findings(settings, ini)
+    except UsageError:
+        raise
+    except Exception as error:
+        return [*needs, _failure("the set-up of this machine", error)]
+    for index, need in enumerate(needs):
+        if need.prove and not _missing(needs):
+            try:
+                needs[index] = need.prove()
+            except Exception as error:
+                needs[index] = _failure(need.what, error)
+    return needs
+
+
+def _failure(what: str, error: Exception) -> Requirement:
+    from nomad_testkit.targets.embedded.diagnosis import PRIVILEGED
+
+    if isinstance(error, PreflightError):
+        lacking = "; ".join(need.what for need in error.missing)
+        return Requirement(
+            what, "; ".join(need.remedy for need in error.missing), where=f"this machine lacks {lacking}"
+        )
+    message = full_message(error)
+    if not isinstance(error, TestkitError):
+        message = f"{type(error).__name__}: {message}"
+    remedy = f'see "Troubleshooting" in docs/requirements.md; {PRIVILEGED}; otherwise report a bug with this output'
+    return Requirement(what, remedy, where=message)
 
 
 def _described(one: Requirement) -> dict[str, Any]:
@@ -75,15 +119,19 @@ def _missing(found: Sequence[Requirement]) -> list[Requirement]:
 
 def findings(settings: Settings, ini: IniFiles) -> list[Requirement]:
     """Check every requirement of the target, of the project, and of commands that need more."""
+    from nomad_testkit.onboarding import smallest_cluster
     from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, state_path
 
     used = on_demand_in_use(settings, ini)
     in_use: dict[str, Any] = {"optional": False, "remedy": "installed at first use, or by --fix"}
-    return [
+    needs = [
         *(replace(need, **in_use) if need.package in used else need for need in requirements(settings, progress=say)),
         writable_folder("folder for runs", state_path(), ENVIRONMENT_VARIABLE),
         *project_needs(settings, ini, say),
     ]
+    if settings.target != "aws":
+        needs.append(smallest_cluster.requirement(settings, say))
+    return needs
 
 
 def mend(settings: Settings, ini: IniFiles, found: Sequence[Requirement], *, optional: bool) -> None:

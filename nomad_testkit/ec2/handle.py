@@ -190,6 +190,11 @@ class EmbeddedEc2:
         return self._addresses.machine_address
 
     @property
+    def link(self) -> str:
+        """The name of this machine's network interface to the cloud."""
+        return self._addresses.link
+
+    @property
     def _addresses(self) -> CloudAddresses:
         return CloudAddresses(int(self.endpoint_url.split(".")[1]) - 31)
 

@@ -16,10 +16,10 @@ from nomad_testkit.ec2 import handle
 from nomad_testkit.ec2.machines.isolation import missing_isolation
 from nomad_testkit.ec2.registry import store
 from nomad_testkit.ec2.vpc.callers import missing_filter
-from nomad_testkit.errors import LATER, MISSING, PreflightError, Requirement
-from nomad_testkit.files.disk_space import free_bytes, nearest_existing, writable_folder
+from nomad_testkit.errors import LATER, MISSING, Requirement
+from nomad_testkit.files.disk_space import free_bytes, nearest_existing
 from nomad_testkit.runs.run import state_path
-from nomad_testkit.targets.embedded import capacity, image_builder, trial
+from nomad_testkit.targets.embedded import capacity, diagnosis, image_builder
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 _FEW_HOSTS = 9
 """The bundled example has three servers and six clients."""
-_TRIAL = "hosts that boot and run tasks"
 
 
 def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
@@ -114,35 +113,36 @@ def free_space(path: Path, least: int) -> Requirement:
 
 
 def _prepared(settings: Settings, progress: Progress) -> list[Requirement]:
-    """Check the cache for what is slow to download or build, and offer to try out the machine with it."""
+    """Check the cache for what is slow to download or build."""
     cache = Cache()
-    needs = [writable_folder("cache folder", cache.root, "NOMAD_TESTKIT_CACHE"), *_agents(settings, cache)]
+    needs = [diagnosis.cache_folder(cache.root), *_agents(settings, cache)]
     base = cache.find("base-image", base_image.image_key())
     if base is not None:
-        needs += [Requirement.met("base image", str(base)), _trial(settings, cache, progress)]
+        needs.append(Requirement.met("base image", str(base)))
     elif lacking := base_image.preflight():
         needs.append(Requirement("base image", "; ".join(map(str, lacking))))
     if any(need.state == MISSING for need in needs):
         return needs
     remedy, image_name = "made at first use, or by --fix", "image with Consul and Nomad"
 
-    def make() -> None:
+    def make() -> Requirement:
         prepare.make_missing(settings, cache=cache, progress=progress)
         programs = agents.get_agents(settings, cache=cache, progress=progress)
         below = image_builder.base(cache, progress)
-        image_builder.agents_image(cache, below, programs, region=settings.region, progress=progress)
+        with diagnosis.cgroups_blamed():
+            built = image_builder.agents_image(cache, below, programs, region=settings.region, progress=progress)
+        return Requirement.met(image_name, str(built.layers[0].parent))
 
     if left := prepare.work_left(settings, cache=cache):
         later = [Requirement(work.what, remedy, LATER, prepare.duration(work.seconds), make=make) for work in left]
-        tried = [] if base else [Requirement(_TRIAL, "tried at first use, or by --fix", LATER)]
-        return [*needs, *later, *tried]
+        return [*needs, *later]
     below = image_builder.base(cache, progress)
     key = image_builder.image_key(below, agents.get_agents(settings, cache=cache, progress=progress))
     image = cache.find(image_builder.KIND, key)
     needs.append(
         Requirement.met(image_name, str(image))
         if image
-        else Requirement(image_name, remedy, LATER, prepare.duration(image_builder.SECONDS), make=make)
+        else Requirement(image_name, remedy, LATER, prepare.duration(image_builder.SECONDS), make=make, prove=make)
     )
     return needs
 
@@ -159,17 +159,3 @@ def _agents(settings: Settings, cache: Cache) -> list[Requirement]:
         elif version and (cached := cached_agent(name, version, cache=cache)):
             needs.append(Requirement.met(what, str(cached.path)))
     return needs
-
-
-def _trial(settings: Settings, cache: Cache, progress: Progress) -> Requirement:
-    """Offer to boot a host and run a task on it."""
-
-    def prove() -> Requirement:
-        try:
-            seconds = trial.prove(cache, image_builder.base(cache, progress), region=settings.region, progress=progress)
-        except PreflightError as error:
-            (missing,) = error.missing
-            return Requirement(_TRIAL, missing.remedy, where=f"this machine lacks {missing.what}")
-        return Requirement.met(_TRIAL, f"one did, in {seconds:.0f} s")
-
-    return Requirement(_TRIAL, "tried once nothing else is missing", LATER, prove=prove)

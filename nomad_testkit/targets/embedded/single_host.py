@@ -1,4 +1,4 @@
-"""One host of its own cloud, without a cluster: for building an image, and for trying out this machine."""
+"""One host of its own cloud, without a cluster, for building an image."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ssh import SshConnection
 from nomad_testkit.ssh.keys import write_key_pair
+from nomad_testkit.targets.embedded.diagnosis import require_reachable
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 SSH_USER = "admin"
@@ -36,6 +37,7 @@ def single_host(image: LocalImage, *, region: str) -> Iterator[SingleHost]:
     name = "single-host"
     # As a placeholder, an image of any architecture fits the default instance type.
     with EmbeddedEc2.start(region=region, images=[replace(image, placeholder=True)]) as cloud:
+        require_reachable(cloud)
         ec2 = cloud.client("ec2")
         key_path = cloud.state_dir / "id_ed25519"  # goes with the cloud
         ec2.import_key_pair(KeyName=name, PublicKeyMaterial=write_key_pair(key_path).encode())

@@ -20,12 +20,11 @@ from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.stand_in import BOOTS
 from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError, full_message
-from nomad_testkit.files.disk_space import writable_folder
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import EC2_OPTIONS, Settings
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import OnEc2, default_network, find_image
-from nomad_testkit.targets.embedded import capacity, imported
+from nomad_testkit.targets.embedded import capacity, diagnosis, imported
 from nomad_testkit.targets.embedded.imported import home_of
 from nomad_testkit.targets.embedded.stand_in_image import login_of
 
@@ -88,7 +87,7 @@ class EmbeddedTarget(OnEc2):
         from nomad_testkit.downloads.agents import get_agents
         from nomad_testkit.downloads.agents.mirror import RELEASES, release_mirror
         from nomad_testkit.downloads.source_images.mapping import source_lines
-        from nomad_testkit.targets.embedded import image_builder, trial
+        from nomad_testkit.targets.embedded import image_builder
 
         source_lines(settings)  # an unknown system is refused before anything starts
         cache = Cache()
@@ -99,9 +98,9 @@ class EmbeddedTarget(OnEc2):
             raise PreflightError(missing)
         prepare.make_missing(settings, cache=cache, progress=progress)
         below = image_builder.base(cache, progress)
-        trial.prove_once(cache, below, region=settings.region, progress=progress)
         agents = get_agents(settings, cache=cache, progress=progress)
-        own = image_builder.agents_image(cache, below, agents, region=settings.region, progress=progress)
+        with diagnosis.cgroups_blamed():
+            own = image_builder.agents_image(cache, below, agents, region=settings.region, progress=progress)
         options = {name: value for name in EC2_OPTIONS if (value := getattr(settings, name)) is not None}
         sites = {}
         if options.pop("cached_releases"):
@@ -111,16 +110,19 @@ class EmbeddedTarget(OnEc2):
         images = [own, below, *(image.local() for image in stored)]
         for risk in unprotected(images):
             progress(risk)
-        target = cls(
-            EmbeddedEc2.start(
+        with diagnosis.cgroups_blamed():
+            ec2 = EmbeddedEc2.start(
                 region=settings.region, images=images, sites=sites, image_store=imported.store_name(), **options
-            ),
+            )
+        target = cls(
+            ec2,
             own_image=own.image_id,
             ami=settings.ami,
             own_layers=own.layers,
             progress=progress,
         )
         try:
+            diagnosis.require_reachable(ec2)
             _catch_up(target.ec2, stored)
             yield target
         except BaseException as error:
@@ -324,7 +326,7 @@ def preflight(settings: Settings, cache: Cache) -> list[Requirement]:
     """List everything that this machine lacks to run the embedded EC2 with these settings."""
     from nomad_testkit.downloads.agents import missing_agents
 
-    folder = writable_folder("cache folder", cache.root, "NOMAD_TESTKIT_CACHE")
+    folder = diagnosis.cache_folder(cache.root)
     missing = [*ec2_handle.preflight(egress=settings.egress), *([folder] if folder.state == MISSING else [])]
     folders = [
         ("runs", state_path(), capacity.LEAST_FREE),

@@ -78,6 +78,19 @@ def test_doctor_proves_last_what_needs_everything_else(monkeypatch: pytest.Monke
         assert (result.exit_code, words in result.stdout) == (1, True), result.stdout
 
 
+@pytest.mark.parametrize("step", ["make", "prove"])
+def test_any_error_is_a_finding_with_a_remedy(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def crash() -> Requirement:
+        raise KeyError("planted")
+
+    hosts = Requirement("hosts", "tried later", LATER, make=crash if step == "make" else None, prove=crash)
+    monkeypatch.setattr(doctor, "findings", lambda settings, ini: [hosts])
+    result = call("doctor", "--fix", "--json")
+    last = json.loads(result.stdout)["findings"][-1]
+    assert (result.exit_code, last["state"], last["where"]) == (1, "missing", "KeyError: 'planted'")
+    assert "Troubleshooting" in last["fix"]
+
+
 def test_doctor_looks_at_the_programs_and_the_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(programs, "find", lambda name: None if name in ("nft", "haproxy") else f"/bin/{name}")
     lacking = [Requirement("nomad", "name a binary")]
