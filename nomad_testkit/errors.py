@@ -88,6 +88,9 @@ def stable(text: str) -> str:
     return " ".join(_VARYING.sub("#", text).split())
 
 
+NO_WINDOWS = "nomad_testkit does not run on Windows; use Linux, macOS or WSL"
+
+
 class TestkitError(Exception):
     """Base of every error that nomad_testkit raises on purpose."""
 

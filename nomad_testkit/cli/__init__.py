@@ -4,6 +4,12 @@ from __future__ import annotations
 
 import importlib
 import pkgutil
+import platform
+
+from nomad_testkit.errors import NO_WINDOWS
+
+if platform.system() == "Windows":  # the commands cannot even be imported there
+    raise SystemExit(NO_WINDOWS)
 
 from nomad_testkit.cli.group import main
 

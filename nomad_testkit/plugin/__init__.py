@@ -6,6 +6,7 @@ Heavy modules are imported when a fixture is used: every pytest run on the machi
 from __future__ import annotations
 
 import os
+import platform
 import sys
 from collections.abc import Generator, Sequence
 from contextlib import suppress
@@ -29,6 +30,7 @@ from nomad_testkit.plugin.session import (
 )
 from nomad_testkit.settings import Settings, empty_variables, mistyped_variables
 
+_ON_WINDOWS = platform.system() == "Windows"
 _FIXTURES = "nomad_testkit.plugin.fixtures"
 PARTS = (
     _FIXTURES,
@@ -64,6 +66,8 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     """Load the other parts of the plugin, and add the options and ini keys."""
     for name in PARTS:
         pluginmanager.import_plugin(name)
+    if _ON_WINDOWS:
+        pluginmanager.import_plugin("nomad_testkit.plugin.windows")
     options.add_options(parser)
     options.add_ini_keys(parser)
 
@@ -102,7 +106,7 @@ def pytest_report_collectionfinish(config: pytest.Config, items: Sequence[pytest
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Parametrize a test with the topologies of its marks, and with each of several AMIs."""
-    if "nomad_ami" in metafunc.fixturenames and not _overrides(metafunc.definition, "nomad_ami"):
+    if not _ON_WINDOWS and "nomad_ami" in metafunc.fixturenames and not _overrides(metafunc.definition, "nomad_ami"):
         with suppress(TestkitError):  # the fixture reports it
             if len(names := _ami_names(metafunc.config)) > 1:
                 metafunc.parametrize("nomad_ami", names, indirect=True, scope="session")
@@ -213,7 +217,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     used = any(topologies.uses(item, *CLUSTER_FIXTURES) for item in session.items)
     try:
         check_markers(session.items)
-        if not used or session.config.option.collectonly:
+        if not used or _ON_WINDOWS or session.config.option.collectonly:
             return
         _check_examples(usable_settings(session.config), session.items)
     except (UsageError, PreflightError) as error:
