@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from earlier_releases import releases_with
+from packaging.version import Version
 from release_failures import FAMILIES, failures_in
 from release_wording import Source, kinds_in, lost_texts, pins_of, read_source, texts_in
 
@@ -78,6 +79,14 @@ RETIRED["0.7"] = {
     "apt containerd dhcp dnf docker dpkg rpm systemd yum": _OF_A_DIFF,
     "find {} -xdev -name __pycache__ -prune -o -printf '{}' \\( {} \\) -prune": _OF_A_DIFF,
 }
+RETIRED["0.8"] = {
+    "its default mirror": (1, "Debian's mirror is named; a night without a base image judges nothing"),
+    "cache folder": (1, "`cache_folder` gives the same text"),
+    **dict.fromkeys(
+        ("/run/trial", "set -e", "status {}", "what a host needs to boot ({})"), (1, "it was in the imitated task")
+    ),
+    "compare it with the documented requirements; {}": (1, "it was a remedy of the imitated task"),
+}
 RETIRED_KINDS = {"Difference(the configuration, {}, {})": "its key is passed by name; `configurations` pins its ids"}
 """For a pinned kind, why no acceptance needs it."""
 NEW_KINDS = (HERE / "new_kinds.txt").read_text().splitlines()
@@ -121,7 +130,7 @@ def test_the_wording_and_the_kinds_of_failures_stay() -> None:
     for release in RELEASES:
         pins = json.loads((HERE / release / "wording.json").read_text(encoding="utf-8"))
         known.update(pins["kinds"])
-        since = [RETIRED.get(one, {}) for one in RELEASES[RELEASES.index(release) :]]
+        since = [retired for last, retired in RETIRED.items() if Version(last) >= Version(release)]
         for file, text, gone in lost_texts(pins, texts):
             is_migrated = reworded(text) != text and reworded(text) in texts.get(file, ())
             if not is_migrated and gone > sum(retired[text][0] for retired in since if text in retired):
