@@ -101,8 +101,7 @@ def built(
     path = template or default_template()
     is_bundled = path.resolve() == default_template().resolve()
     given = Template(path, variables or {}, only or "", var_files)
-    with substitutions.collected() as of_data_sources:
-        prepared, sources, environment = validated(given, settings, target, progress, choose_build=only is None)
+    prepared, sources, environment = validated(given, settings, target, progress, choose_build=only is None)
     binary, inputs, checked = prepared.choice.binary, prepared.inputs, prepared.checked
     if template is None:
         substitutions.state(f"the bundled template {EXAMPLE} is built, since nomad_template names no other", progress)
@@ -130,16 +129,16 @@ def built(
         inputs.report(filled, settings, progress, bundled=is_bundled)
         made = Made()
         with (
-            _staged(upload, prepared.agents),
+            _staged(upload, prepared.agents, is_remote=target.endpoint_url is None),
             target.in_place_of_aws() as more,
             prepared.changes.copy(filled, tags) as recipe,
             prepared.ansible.environment(binary.version, environment) as for_ansible,
             _finally(partial(claim, run, made, tags, target), progress),
             substitutions.stand_ins_first(),
+            sources.attended() as attendance,
         ):
-            substitutions.record(of_data_sources)
-            complete = {**environment, **more, **for_ansible}
-            ami = sources.supplied(partial(_build, binary, recipe, complete, target, progress, made))
+            complete = {**environment, **more, **for_ansible, **attendance.variables}
+            ami = _build(binary, recipe, complete, target, progress, made, attendance.answer_next)
         run.journal.created(IMAGE, name, ami)
         simulated.state(run.run_id)
         if template is None and is_real_account(target):
@@ -163,13 +162,17 @@ def validated(
     prepare = partial(Prepared.of, given, settings, target, environment, progress, choose_build=choose_build)
     prepared = prepare()
     on_base_image = is_bundled and fnmatchcase(BUILD.replace("*", "amazon-ebs"), prepared.unnamed.only)
-    sources = SourceImages(target, settings, progress, bundled=on_base_image, login=prepared.login)
-    environment |= sources.environment
+    sources = SourceImages(target, settings, progress, on_base_image, prepared.login, prepared.source_names)
 
     def validate(prepared: Prepared) -> None:
         # For templates that know no other endpoint than AWS's; data sources may ask it during the validation.
-        with target.in_place_of_aws() as more, prepared.changes.copy(prepared.unnamed) as recipe:
-            sources.supplied(partial(packer.validate, prepared.choice.binary, recipe, {**environment, **more}))
+        with (
+            target.in_place_of_aws() as more,
+            prepared.changes.copy(prepared.unnamed) as recipe,
+            sources.attended() as attendance,
+        ):
+            complete = {**environment, **more, **attendance.variables}
+            packer.validate(prepared.choice.binary, recipe, complete, attendance.answer_next)
 
     return _validated(prepared, validate, partial(prepare, from_path=False), progress), sources, environment
 
@@ -252,7 +255,13 @@ def _keep(run: Run, made: Made, target: Target, progress: Progress) -> None:
 
 
 def _build(
-    binary: Binary, template: Template, environment: Mapping[str, str], target: Target, progress: Progress, made: Made
+    binary: Binary,
+    template: Template,
+    environment: Mapping[str, str],
+    target: Target,
+    progress: Progress,
+    made: Made,
+    meanwhile: Callable[[], None],
 ) -> str:
     """Run Packer. An AMI that an earlier build stored on this machine does not keep it from using the same name."""
     deadline = Deadline.after(BUILD_SECONDS)
@@ -260,7 +269,14 @@ def _build(
         while True:
             try:
                 return packer.build(
-                    binary, template, environment, deadline=deadline, progress=progress, made=made, region=target.region
+                    binary,
+                    template,
+                    environment,
+                    deadline=deadline,
+                    progress=progress,
+                    made=made,
+                    region=target.region,
+                    meanwhile=meanwhile,
                 )
             except PackerError as error:
                 other = re.search(r"existing AMI: (ami-\w+)", str(error))
@@ -318,14 +334,14 @@ def launched(settings: Settings, ami: str, *, ssh_user: str, target: Target, pro
 
 
 @contextmanager
-def _staged(folder: Path, agents: Sequence[Agent]) -> Iterator[Path]:
+def _staged(folder: Path, agents: Sequence[Agent], *, is_remote: bool) -> Iterator[Path]:
     """Yield a folder with the files to upload: the host scripts, and the agents as zip files."""
     folder.mkdir()
     try:
         for script in host_scripts():
             shutil.copy(script, folder)
         for agent in agents:
-            pack(agent, folder / f"{agent.name}.zip")
+            pack(agent, folder / f"{agent.name}.zip", compressed=is_remote)
         yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)

@@ -1,25 +1,17 @@
-"""Give the command of `cloud run` the source AMIs that a night's build gets.
-
-The cloud holds each lookup that finds nothing, this process gets the image, and the request goes on.
-"""
+"""Give the command of `cloud run` the source AMIs that a night's build gets."""
 
 from __future__ import annotations
 
-import queue
-import secrets
-import threading
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from nomad_testkit import substitutions
+from nomad_testkit.amis.held_requests import HeldRequests
 from nomad_testkit.amis.sources import answer_source, imported_for
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images import catalogue
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.machines.layers import LocalImage
-from nomad_testkit.ec2.stand_in import command_client
-from nomad_testkit.errors import Ec2Error, TestkitError, full_message
+from nomad_testkit.errors import TestkitError, full_message
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.embedded.source_images import Answers, name_for
 from nomad_testkit.targets.embedded.stand_in_image import mapped_image
@@ -31,7 +23,6 @@ if TYPE_CHECKING:
 
 _UPSTREAM = "562637147889"
 """The owner of the public AMIs that the examples of terraform-aws-nomad and terraform-aws-consul look up."""
-_POLL_SECONDS = 1.0
 
 
 class CommandSources:
@@ -39,45 +30,15 @@ class CommandSources:
 
     def __init__(self, cloud: EmbeddedEc2, settings: Settings, progress: Progress) -> None:
         self._cloud, self._progress = cloud, progress
-        self._answers = Answers(cloud, command_client(secrets.token_hex(8)), settings, progress)
-        self._held: queue.SimpleQueue[tuple[Lookup, str]] = queue.SimpleQueue()
+        self.requests = HeldRequests(cloud, progress, self._answer_or_warn)
+        self._answers = Answers(cloud, self.requests.client, settings, progress)
 
-    @contextmanager
-    def attended(self) -> Iterator[Mapping[str, str]]:
-        """Yield the command's variables. Meanwhile its lookups wait for `answer_next`. Raise Ec2Error."""
-        if not self._cloud.holds_lookups:
-            self._progress("warning: an earlier release has started this embedded EC2, so it gets no source images")
-            yield {}
-            return
-        ended = threading.Event()
-
-        # In a thread, since the cloud takes silence for the end of this process, and a download takes minutes.
-        def listen() -> None:
-            with suppress(Ec2Error):  # the cloud has ended, which the command notices too
-                while not ended.is_set():
-                    for held in self._cloud.held_lookups(self._answers.client, _POLL_SECONDS):
-                        self._held.put(held)
-
-        self._cloud.held_lookups(self._answers.client, 0)  # before the command can ask
-        threading.Thread(target=listen, name="held lookups", daemon=True).start()
-        try:
-            yield {"AWS_EXECUTION_ENV": self._answers.client}
-        finally:
-            ended.set()
-
-    def answer_next(self, seconds: float) -> None:
-        """Answer a lookup if one comes in time. If its image cannot be had, report why, and let it find nothing."""
-        try:
-            lookup, imitation = self._held.get(timeout=seconds)
-        except queue.Empty:
-            return
+    def _answer_or_warn(self, lookup: Lookup, imitation: str) -> None:
+        """If the image cannot be had, report why, and let the lookup find nothing."""
         try:
             self._answer(lookup, imitation)
         except (TestkitError, OSError) as error:
             self._progress(f"warning: {redact(full_message(error))}")
-        finally:
-            with suppress(Ec2Error):
-                self._cloud.release_lookup(self._answers.client, lookup)
 
     def _answer(self, lookup: Lookup, imitation: str) -> None:
         is_chosen = self._answers.line(lookup) or imported_for(lookup)

@@ -1,23 +1,21 @@
-"""Bring the source AMI of a Packer build into the embedded EC2.
-
-No template is read for this. The cloud records the lookup that found nothing, Packer fails before it launches anything,
-this process gets the image, and Packer starts again.
-"""
+"""Give a Packer build on the embedded EC2 its source AMI and its agents, at the moment when it asks for them."""
 
 from __future__ import annotations
 
 import re
-import secrets
-from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from nomad_testkit import substitutions
+from nomad_testkit.amis.cached_releases import CachedReleases
+from nomad_testkit.amis.held_requests import HeldRequests
 from nomad_testkit.downloads import base_image
 from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
 from nomad_testkit.downloads.source_images import catalogue
 from nomad_testkit.downloads.source_images.lookup import DEBIAN, Lookup
 from nomad_testkit.downloads.source_images.transfer import SourceUnavailable
-from nomad_testkit.ec2.stand_in import build_variables
 from nomad_testkit.errors import PackerError
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.targets.embedded.source_images import BASE_SYSTEM, Answers, name_for
@@ -29,65 +27,75 @@ if TYPE_CHECKING:
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets.base import Target
 
-T = TypeVar("T")
 
-_NOT_FOUND = re.compile(r"No AMI was found matching|InvalidAMIID\.NotFound|ParameterNotFound")
-"""Packer also looks for AMIs that it hopes not to find, such as one with the name of the new one."""
+@dataclass(frozen=True)
+class Attendance:
+    """What one run of Packer needs in order to get answers."""
+
+    variables: Mapping[str, str] = field(default_factory=dict)
+    answer_next: Callable[[], None] = lambda: None
+    """To be called again and again while Packer runs."""
 
 
+@dataclass(frozen=True)
 class SourceImages:
-    """The source AMIs of one build.
+    """What the builds of one template ask for."""
 
-    `bundled` is for the bundled template, which starts from the base image. `login` returns the template's
-    `ssh_username`, or nothing if that is unknown.
-    """
+    target: Target
+    settings: Settings
+    progress: Progress
+    bundled: bool = False
+    """Whether it is the bundled template, which starts from the base image and gets its agents as files."""
+    login: Callable[[], str] = str
+    """Returns the template's `ssh_username`, or nothing if that is unknown."""
+    source_names: Callable[[], Sequence[str | None]] = list
+    """Returns the names by which the template looks up source AMIs; None is one that only Packer can compute."""
 
-    def __init__(
-        self,
-        target: Target,
-        settings: Settings,
-        progress: Progress,
-        *,
-        bundled: bool = False,
-        login: Callable[[], str] = str,
-    ) -> None:
-        self._answers: Answers | None = None
-        if isinstance(target, EmbeddedTarget) and not bundled and target.ec2.records_lookups:
-            self._answers = Answers(target.ec2, secrets.token_hex(8), settings, progress)
-        self._login = login
-        self._answered: set[Lookup] = set()
+    @contextmanager
+    def attended(self) -> Iterator[Attendance]:
+        """Answer the requests of one run of Packer.
 
-    @property
-    def environment(self) -> dict[str, str]:
-        """The variables by which the cloud recognizes Packer's requests."""
-        return build_variables(self._answers.client) if self._answers else {}
-
-    def supplied(self, run_packer: Callable[[], T]) -> T:
-        """Call `run_packer`, and again with each source AMI that it lacked.
-
-        Raise PackerError if one cannot be had, and SourceRefused if a download is not what its vendor published.
+        Its `answer_next` raises PackerError if a source AMI cannot be had, and SourceRefused if a download is not what
+        its vendor published.
         """
-        if (answers := self._answers) is None:
-            return run_packer()
-        while True:
-            try:
-                return run_packer()
-            except PackerError as error:
-                lookups = answers.cloud.take_lookups(answers.client)
-                if not (lookups and _NOT_FOUND.search(str(error))):
-                    raise
-                lookup, own = lookups[-1]
-                if lookup in self._answered:
-                    raise
-                if lookup.is_own_parameter and not answers.line(lookup):
-                    error.add_note(f"If {lookup.parameter} holds an AMI, give it a line in nomad_sources.")
-                    raise
-            answer_source(answers, lookup, own, self._login)
-            self._answered.add(lookup)
+        if self.bundled or not isinstance(self.target, EmbeddedTarget):
+            yield Attendance()
+            return
+        releases = CachedReleases(self.settings, self.progress)
+        hints: list[str] = []
+
+        def answer(lookup: Lookup, imitation: str) -> None:
+            if lookup.is_own_parameter and not answers.line(lookup):
+                hints.append(f"If {lookup.parameter} holds an AMI, give it a line in nomad_sources.")
+            elif self._is_for_source(lookup, answers):
+                answer_source(answers, lookup, imitation, self.login)
+
+        requests = HeldRequests(self.target.ec2, self.progress, answer, releases.folder_for)
+        answers = Answers(self.target.ec2, requests.client, self.settings, self.progress)
+        try:
+            with requests.attended() as variables:
+                yield Attendance(variables, requests.answer_next)
+        except PackerError as error:
+            for note in (*hints, *releases.refusals):
+                error.add_note(note)
+            raise
+
+    def _is_for_source(self, lookup: Lookup, answers: Answers) -> bool:
+        """Return whether Packer needs an image, and is not checking that the name of its new AMI is free.
+
+        That check has only the name and, in newer plugins, the owner `self`. Packer allows no source without an owner.
+        """
+        name = next(iter(lookup.names), "")
+        if lookup == Lookup(names=(name,)):
+            return False
+        if lookup != Lookup(owners=("self",), names=(name,)) or re.search(r"[*?]", name):
+            return True
+        names = self.source_names()
+        return name in names or (None in names and bool(answers.line(lookup) or imported_for(lookup)))
 
 
 def answer_source(answers: Answers, lookup: Lookup, own: str, login: Callable[[], str]) -> None:
-    """Answer one lookup; `own` is the base image's id, if the lookup finds that. Raise as `supplied`."""
+    """Answer one lookup; `own` is the base image's id, if the lookup finds that. Raise as `attended`."""
     is_mapped = answers.line(lookup) is not None
     if not is_mapped and (image := imported_for(lookup)):
         answers.with_image(lookup, image.local())

@@ -137,13 +137,13 @@ def run_(name: str | None, command: tuple[str, ...], **given: Any) -> None:
         )
         shell = ["/bin/sh", "-c", f'{_environment(ec2)}\nexec "$@"', "sh", *command]
         with (
-            sources.attended() as naming,
+            sources.requests.attended() as naming,
             subprocess.Popen(shell, env={**os.environ, **variables, **naming}) as process,
             terminated_if_orphaned(process.pid),  # it would go on without the proxy
         ):
             while process.returncode is None:
                 with suppress(KeyboardInterrupt):  # the program gets it too, and may have to clean up
-                    sources.answer_next(_EXIT_POLL_SECONDS)
+                    sources.requests.answer_next(_EXIT_POLL_SECONDS)
                     process.poll()
     sys.exit(process.returncode if process.returncode >= 0 else 128 - process.returncode)
 

@@ -33,8 +33,8 @@ OPERATIONS = (
     *("container_images", "publish_image", "start_registry"),
     *("answer_lookup", "layers", "simulated", "take_lookups"),
     *("boot_facts", "run", "virtual_machine"),
-    "extend_site",
     *("held_lookups", "release_lookup"),
+    *("end_holding", "release_download"),
 )
 """What they can ask of a cloud of this release, which lists them in its description."""
 

@@ -285,10 +285,6 @@ class EmbeddedEc2:
         """Remove an image of this machine's disk; its instances run on. Raises Ec2Error."""
         self._ask_apart("remove_image", image_id=image.image_id, layer=image.layers[0])
 
-    def extend_site(self, name: str, folder: Path) -> None:
-        """Let one of the sites that the cloud started with serve the files of another folder too. Raises Ec2Error."""
-        self._ask_apart("extend_site", name=name, folder=str(folder))
-
     def export_image(self, image_id: str, folder: Path) -> None:
         """Copy the whole root volume of an image to `folder`, which must not exist yet. Raises Ec2Error."""
         self._ask_apart("export_image", image_id=image_id, folder=str(folder))
@@ -311,7 +307,7 @@ class EmbeddedEc2:
         return "take_lookups" in self._operations
 
     def take_lookups(self, client: str) -> list[tuple[Lookup, str]]:
-        """Return the new lookups of a build or run that found no real image, the latest one last. Raises Ec2Error.
+        """Return the new lookups of a run that found no real image, the latest one last. Raises Ec2Error.
 
         Each comes with the id of the imitation that it matches, or with nothing.
         """
@@ -319,7 +315,7 @@ class EmbeddedEc2:
         return [(Lookup.from_fields(lookup), imitation) for lookup, imitation in lookups]
 
     def answer_lookup(self, client: str, lookup: Lookup, image_id: str, name: str = "") -> None:
-        """Make an image, under `name` if one is given, the answer to a lookup of a build or run. Raises Ec2Error."""
+        """Make an image, under `name` if one is given, the answer to a lookup of a client. Raises Ec2Error."""
         self._ask_apart("answer_lookup", client=client, lookup=asdict(lookup), image_id=image_id, name=name)
 
     @property
@@ -327,13 +323,23 @@ class EmbeddedEc2:
         """Whether the cloud's release has `held_lookups` and `release_lookup`."""
         return "held_lookups" in self._operations
 
-    def held_lookups(self, client: str, seconds: float) -> list[tuple[Lookup, str]]:
-        """Wait a while for new lookups of a command, and return them as `take_lookups` does. Raises Ec2Error.
+    def held_requests(
+        self, client: str, seconds: float, *, is_build: bool
+    ) -> tuple[list[tuple[Lookup, str]], list[str]]:
+        """Wait a while for a command's new lookups, as of `take_lookups`, and a build's URLs. Raises Ec2Error.
 
-        Their requests wait for `release_lookup`, as long as this is called again and again.
+        Their requests wait for `release_lookup` or `release_download`, as long as this is called again and again.
         """
-        lookups = self._ask_apart("held_lookups", client=client, seconds=seconds)["lookups"]
-        return [(Lookup.from_fields(lookup), imitation) for lookup, imitation in lookups]
+        held = self._ask_apart("held_lookups", client=client, seconds=seconds, is_build=is_build)
+        return [(Lookup.from_fields(lookup), imitation) for lookup, imitation in held["lookups"]], held.get("urls", [])
+
+    def release_download(self, client: str, url: str, folder: Path | None) -> None:
+        """Let the downloads of a URL go on, from a folder with its site's layout if there is one. Raises Ec2Error."""
+        self._ask_apart("release_download", client=client, url=url, folder=str(folder or ""))
+
+    def end_holding(self, client: str) -> None:
+        """Hold no more requests for a command. Raises Ec2Error."""
+        self._ask_apart("end_holding", client=client)
 
     def release_lookup(self, client: str, lookup: Lookup) -> None:
         """Let the requests of a command with a lookup go on, with or without an answer. Raises Ec2Error."""

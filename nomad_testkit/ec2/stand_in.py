@@ -21,32 +21,16 @@ It is Public if it is the base image, which imitates Debian's AMI, and not the i
 BOOTS = "nomad-testkit-boots/"
 """Begins the ImageLocation of an AMI that only AWS has; the id of its stand-in follows."""
 _PRODUCT = re.compile(r"\bnomad-testkit-stand-in/(ami-\w+)\.(\S+)")
-_BUILD = re.compile(r"\bnomad-testkit-build-(\w+)")
 _COMMAND = re.compile(r"\bnomad-testkit-command-\w+")
 
 
-def build_variables(client: str) -> dict[str, str]:
-    """Return the environment variables by which the AWS SDKs of a build name it in their user agents."""
-    return {"AWS_EXECUTION_ENV": f"nomad-testkit-build-{client}"}
-
-
-def build_of(user_agent: str) -> str:
-    """Return the build that a user agent names; empty for none.
-
-    >>> build_of("aws-sdk-go/1.44 (go1.20) exec-env/nomad-testkit-build-7f3a")
-    '7f3a'
-    """
-    found = _BUILD.search(user_agent)
-    return found[1] if found else ""
-
-
 def command_client(token: str) -> str:
-    """Return the name of a command of `cloud run`; its AWS SDKs put AWS_EXECUTION_ENV into their user agents."""
+    """Return the name of a build or a command of `cloud run`; AWS's SDKs put AWS_EXECUTION_ENV into user agents."""
     return f"nomad-testkit-command-{token}"
 
 
 def command_of(user_agent: str) -> str:
-    """Return the command that a user agent names; empty for none, and for a build or run within a command.
+    """Return the command that a user agent names; empty for none, and for a run within a command.
 
     >>> command_of(f"Botocore/1.40 exec-env/{command_client('7f3a')} m/Z")
     'nomad-testkit-command-7f3a'

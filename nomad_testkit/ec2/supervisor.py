@@ -174,14 +174,7 @@ class Supervisor:
                 machines.explain(view.instance_id, text)
 
         registry = self._registry(ca, explain)
-        sites = {name: [folder] for name, folder in config.sites.items()}
-
-        def extend_site(name: str, folder: str) -> None:
-            if name not in sites:
-                raise TestkitError(f"it was started without the site {name}")
-            sites[name].append(folder)
-
-        api.serve(API_ADDRESS, ca=ca, sites=sites, registry=registry)
+        api.serve(API_ADDRESS, ca=ca, sites=config.sites, registry=registry)
         MetadataService(api.instance, METADATA_ADDRESS)
         resolver = Resolver(
             *(config.region, api.instance, EGRESS_RESOLVER if config.egress else None, config.sites),
@@ -191,7 +184,6 @@ class Supervisor:
         )
         resolver.serve(RESOLVER_ADDRESSES)
         self._operations["certificate"] = lambda: {"pem": ca.cert_pem}
-        self._operations["extend_site"] = extend_site
         self._operations["given_images"] = lambda: {"ids": list(api.given_images)}
         self._operations["interrupt_spot"] = api.interrupt_spot
         self._operations["machine_side"] = lambda private_ip: {"address": api.machine_side(private_ip)}
@@ -211,6 +203,8 @@ class Supervisor:
         self._operations["answer_lookup"] = api.answer_lookup
         self._operations["held_lookups"] = api.held_lookups
         self._operations["release_lookup"] = api.release_lookup
+        self._operations["release_download"] = api.release_download
+        self._operations["end_holding"] = api.end_holding
         self._operations["add_images"] = api.add_images
         self._operations["remove_image"] = api.remove_image
 

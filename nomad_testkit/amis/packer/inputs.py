@@ -44,8 +44,6 @@ class TemplateInputs:
     """The variables that the user has set; a run leaves them alone."""
     offered: Mapping[str, str] = field(default_factory=dict)
     """The target's values for variables that have none."""
-    served: frozenset[str] = frozenset()
-    """The variables that pin a version which the cached releases have; a run leaves them alone too."""
 
     @classmethod
     def of(cls, template: Template, declared: Declarations, choose_build: bool) -> TemplateInputs:
@@ -126,15 +124,17 @@ class TemplateInputs:
     def _sets(self, name: str, settings: Settings) -> bool:
         """Whether a run sets a variable: all those of the bundled template, and of another as few as possible."""
         declared = self.declared.variables
-        if name not in declared or name in self.assigned | self.served:
+        if name not in declared or name in self.assigned:
             return False
         value = declared[name]
         if name == "region":  # it may be Nomad's
             return "aws_region" not in declared and (not value or bool(_AWS_REGION.fullmatch(value)))
         if "host_scripts" in declared or name in ("aws_region", "ec2_endpoint"):
             return True
-        if name.endswith("_version"):  # the cached releases always have the versions of the settings
-            return value is None or settings.cached_releases or settings.source(name) != "default"
+        if name.endswith("_version"):
+            # The cached releases have a given binary, and the build gets it by asking for the version of the settings.
+            has_binary = settings.cached_releases and getattr(settings, name.replace("_version", "_binary"))
+            return value is None or bool(has_binary) or settings.source(name) != "default"
         return name == "tags" and value == "{}"
 
 

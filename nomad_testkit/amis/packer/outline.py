@@ -187,6 +187,18 @@ class Outline:
         names = {values.of(build.value("ssh_username")) for build in self.amazon_builds(template.only)}
         return name if len(names) == 1 and isinstance(name := names.pop(), str) and name != UNKNOWN else ""
 
+    def source_names(self, template: Template) -> list[str | None]:
+        """List the names in the chosen build's lookups of source AMIs; None is one that only Packer can compute."""
+        values = self.values(template)
+        blocks = [block for block in self.readable("data", 2) if block.labels[0] == "amazon-ami"]
+        try:
+            for build in self.amazon_builds(template.only):
+                blocks += [lookup for block in build.blocks for lookup in block.blocks("source_ami_filter")]
+        except ValueError:  # a dynamic block
+            return [None]
+        filters = [values.referred(block.value("filters")) for block in blocks]
+        return [values.text(one.get("name", "")) if isinstance(one, dict) else None for one in filters]
+
     def declarations(self) -> Declarations:
         """Return what `packer.inspect` would."""
         values = self.values(Template(self.argument))

@@ -14,10 +14,10 @@ from nomad_testkit.amis.packer.choice import Choice, choose
 from nomad_testkit.amis.packer.guard import AS_IT_IS
 from nomad_testkit.amis.packer.inputs import TemplateInputs
 from nomad_testkit.amis.packer.outline import Outline
-from nomad_testkit.amis.packer.pinned_agents import serve_pinned
 from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
 from nomad_testkit.amis.packer.substitutes import open_variables
-from nomad_testkit.downloads.agents import Agent, get_agents
+from nomad_testkit.amis.packer.uploads import agents_to_upload
+from nomad_testkit.downloads.agents import Agent
 from nomad_testkit.downloads.agents.age import report_age
 from nomad_testkit.errors import MISSING, PreflightError
 from nomad_testkit.events import Progress
@@ -68,10 +68,10 @@ class Prepared:
         inputs = TemplateInputs.of(given, declared, choose_build)
         if embedded:
             inputs = replace(inputs, offered=open_variables(outline, inputs.template.only, embedded))
-        if embedded and settings.cached_releases and not inputs.takes_agents:
-            inputs = replace(inputs, served=serve_pinned(outline, inputs, settings, embedded.ec2, progress))
-        agents = get_agents(settings, progress=progress) if target.uploads_agents and inputs.takes_agents else []
+        agents: Sequence[Agent] = []
         if inputs.takes_agents:
+            values = outline.values(inputs.template)
+            agents = agents_to_upload(values.text(values.variables.get("architecture")), settings, target, progress)
             report_age(settings, progress)
         unnamed = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
         ansible = Ansible.of(outline, unnamed)
@@ -103,7 +103,14 @@ class Prepared:
 
     def login(self) -> str:
         """Return the chosen build's `ssh_username`; empty if only Packer can tell."""
-        return Outline.read(self.unnamed.argument(self.choice.binary.version)).login(self.unnamed)
+        return self._outline().login(self.unnamed)
+
+    def source_names(self) -> list[str | None]:
+        """List the names by which the chosen build looks up source AMIs, as `Outline.source_names` does."""
+        return self._outline().source_names(self.unnamed)
+
+    def _outline(self) -> Outline:
+        return Outline.read(self.unnamed.argument(self.choice.binary.version))
 
 
 def _require(ansible: Ansible) -> None:

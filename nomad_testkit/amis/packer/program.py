@@ -6,15 +6,16 @@ import contextlib
 import json
 import logging
 import os
+import queue
 import re
 import signal
 import subprocess
 import textwrap
 import threading
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from nomad_testkit.amis.packer.failure import provisioner_error
 from nomad_testkit.ec2.aws_variables import with_credentials
@@ -39,6 +40,7 @@ FIRST_WITHOUT_PLUGINS = (1, 10)
 _QUIET = {"CHECKPOINT_DISABLE": "1", "PACKER_NO_COLOR": "1"}
 _BUILD_ERRORED = re.compile(r"Build '[^']*' errored[^:]*: ")
 _ALLOWED_CODES = re.compile(r"\. ?Allowed exit codes are: .*")
+_POLL_SECONDS = 0.05
 _CAUSE_WIDTH = 300
 _LAST_LINES = 20
 _PHASE = re.compile(r"==> [^:]+: ((?:Launching|Connected|Uploading|Stopping|Waiting for AMI|Terminating).*)")
@@ -199,11 +201,14 @@ def _ask(path: Path, *arguments: str, seconds: float = VALIDATE_SECONDS) -> _Sai
     return _run(path, list(arguments), dict(os.environ, **_QUIET), Deadline.after(seconds))
 
 
-def validate(binary: Binary, template: Template, environment: Mapping[str, str]) -> None:
+def validate(
+    binary: Binary, template: Template, environment: Mapping[str, str], meanwhile: Callable[[], None] = lambda: None
+) -> None:
     """Validate a template. Raises PackerError with Packer's output, or if the template does not exist."""
     with _with_suffixes(template) as given:
         command = ["validate", *given.options(), str(template.argument(binary.version))]
-        said = _run(binary.path, command, environment, Deadline.after(VALIDATE_SECONDS), secrets=template.secrets)
+        deadline = Deadline.after(VALIDATE_SECONDS)
+        said = _run(binary.path, command, environment, deadline, secrets=template.secrets, meanwhile=meanwhile)
     _refuse(said, f"Packer refuses {template.path}")
 
 
@@ -263,16 +268,17 @@ def build(
     progress: Progress,
     made: Made | None = None,
     region: str | None = None,
+    meanwhile: Callable[[], None] = lambda: None,
 ) -> str:
     """Build the only AMI of a template, and return its id; copies outside `region` do not count. Raises PackerError.
 
     At the deadline, or if this process is interrupted, Packer is interrupted too, and cleans up. `made` is filled even
-    if the build fails.
+    if the build fails. `meanwhile` is called again and again, and its time does not count.
     """
     argument = template.argument(binary.version)
     with _with_suffixes(template) as given:
         command = ["build", "-color=false", *given.options(), str(argument)]
-        done = _run(binary.path, command, environment, deadline, progress, template.secrets, made)
+        done = _run(binary.path, command, environment, deadline, progress, template.secrets, made, meanwhile)
     _refuse(done, f"Packer could not build {template.path}")
     images = [ami for ami, where in done.made.images.items() if region in (None, where)]
     if done.made.images and not images:
@@ -367,6 +373,7 @@ def _run(
     progress: Progress | None = None,
     secrets: KnownSecrets | None = None,
     made: Made | None = None,
+    meanwhile: Callable[[], None] = lambda: None,
 ) -> _Said:
     """Run Packer until it ends; interrupt it at the deadline, and if this process is interrupted."""
     said = _Said(secrets or KnownSecrets(), made or Made())
@@ -382,14 +389,23 @@ def _run(
             start_new_session=True,  # so that Ctrl-C reaches it once, from here
         )
     # If this process is killed, Packer still cleans up. Its outer process passes on only SIGTERM.
-    with terminated_if_orphaned(process.pid), _ending(process, deadline) as late:
-        assert process.stdout is not None
-        for line in process.stdout:
-            text = said.hear(line)
-            if text and progress is not None and (phase := _PHASE.match(text)):
-                progress(f"packer: {phase[1]}")
+    with terminated_if_orphaned(process.pid), _ending(process) as lines:
+        is_late, left = False, deadline.remaining()
+        while True:
+            meanwhile()
+            begun = deadline.clock()
+            with contextlib.suppress(queue.Empty):
+                if (line := lines.get(timeout=_POLL_SECONDS)) is None:
+                    break
+                text = said.hear(line)
+                if text and progress is not None and (phase := _PHASE.match(text)):
+                    progress(f"packer: {phase[1]}")
+            left -= deadline.clock() - begun
+            if left <= 0 and not is_late:
+                is_late = True
+                _interrupt(process)
         said.status = process.wait()
-    if late.is_set():
+    if is_late:
         raise said.error(
             f"`packer {arguments[0]}` did not end in time and was interrupted. Its own words:\n{said.own_words()}"
         )
@@ -397,29 +413,26 @@ def _run(
 
 
 @contextlib.contextmanager
-def _ending(process: subprocess.Popen[str], deadline: Deadline) -> Iterator[threading.Event]:
-    """Interrupt Packer at the deadline, which sets the event, or if the block fails; then make sure that it ends."""
-    late = threading.Event()
+def _ending(process: subprocess.Popen[str]) -> Iterator[queue.SimpleQueue[str | None]]:
+    """Yield Packer's lines, which end with None. Interrupt it if the block fails; then make sure that it ends."""
+    lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
 
-    def expire() -> None:
-        late.set()
-        _interrupt(process)
+    def read(output: IO[str]) -> None:
+        with output:
+            for line in output:
+                lines.put(line)
+        lines.put(None)
 
-    timer = threading.Timer(deadline.remaining(), expire)
-    timer.daemon = True
-    timer.start()
     try:
-        yield late
+        threading.Thread(target=read, args=(process.stdout,), name="Packer's output", daemon=True).start()
+        yield lines
     except BaseException:
         _interrupt(process)
         raise
     finally:
-        timer.cancel()
         if process.poll() is None:
             os.killpg(process.pid, signal.SIGKILL)
             process.wait()
-        if process.stdout is not None:
-            process.stdout.close()
 
 
 def _interrupt(process: subprocess.Popen[str]) -> None:

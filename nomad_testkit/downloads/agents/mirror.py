@@ -33,9 +33,9 @@ def release_mirror(agents: Sequence[Agent], *, cache: Cache, progress: Progress)
     return cache.get("release-mirror", key, make, progress)
 
 
-def pack(agent: Agent, archive: Path) -> Path:
-    """Pack an agent as its releases are packed."""
-    # Stored, not deflated: the archive never leaves this machine.
-    with zipfile.ZipFile(archive, "w", zipfile.ZIP_STORED) as opened:
+def pack(agent: Agent, archive: Path, *, compressed: bool = False) -> Path:
+    """Pack an agent as its releases are packed; compression pays only if the archive leaves this machine."""
+    method = zipfile.ZIP_DEFLATED if compressed else zipfile.ZIP_STORED
+    with zipfile.ZipFile(archive, "w", method, compresslevel=1) as opened:
         opened.write(agent.path, agent.name)
     return archive

@@ -1,7 +1,7 @@
 """Let the image under test answer a run's lookups of AMIs, and boot for its ids of AMIs, where the cloud has none.
 
-The lookups of a run or a Packer build that find no real image are recorded, so that its process can download one and
-make it the answer. An answer is for that run or build alone. Those of a command wait for their answer.
+The lookups of a run that find no real image are recorded, so that its process can download one and make it the answer.
+Those of a command, such as a Packer build, wait for their answer. An answer is for that run or command alone.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import copy
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict
 from typing import Any
 
@@ -22,8 +23,11 @@ from nomad_testkit.downloads.source_images.catalogue import example_name, exampl
 from nomad_testkit.downloads.source_images.lookup import ALIASES, AMAZON, Lookup, regex_matches
 from nomad_testkit.ec2.api.held_lookups import HeldLookups
 from nomad_testkit.ec2.api.parts import Ec2Part, Ec2Requests
-from nomad_testkit.ec2.stand_in import BOOTS, NAME_REGEX, REPLACED, USER_AGENT, StandIn, build_of, command_of
+from nomad_testkit.ec2.stand_in import BOOTS, NAME_REGEX, REPLACED, USER_AGENT, StandIn, command_of
+from nomad_testkit.errors import WaitTimeout
+from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
+_PENDING_SECONDS = 10.0
 _AMI_ID = re.compile(r"ami-\w+")
 _LAUNCHES = ("RunInstances", "CreateLaunchTemplate", "CreateLaunchTemplateVersion", "RequestSpotInstances")
 
@@ -66,12 +70,12 @@ class StandIns(Ec2Part):
         super().__init__(region_name, account_id)
 
     def client(self) -> str:
-        """Return the build, run or command that the current request belongs to; empty for none.
+        """Return the run or command that the current request belongs to; empty for none.
 
         A run is named with its stand-in, so that its earlier answers do not hide a new image under test.
         """
         stand_in = self.requested_stand_in()
-        return build_of(_user_agent()) or (stand_in.product if stand_in else command_of(_user_agent()))
+        return stand_in.product if stand_in else command_of(_user_agent())
 
     def take_lookups(self, client: str) -> list[tuple[dict[str, Any], str]]:
         """Return and forget the recorded lookups of a client, each with the id of the imitation that it matches."""
@@ -92,15 +96,10 @@ class StandIns(Ec2Part):
         return image
 
     def in_place_of(self, lookup: Lookup, imitation: str = "") -> Any:
-        """Record a lookup that has found no real image, and return what the current request gets instead, if anything.
-
-        A build gets nothing, not even the `imitation` that it has found: its process decides.
-        """
+        """Record a lookup that has found no real image; return what the current request gets instead, if anything."""
         if answer := self._awaited(lookup, imitation):
             return answer
         self._record(lookup, imitation)
-        if build_of(_user_agent()):
-            return None
         if imitation:
             if stand_in := self.requested_stand_in():
                 self.replaced[stand_in.run_id][str(lookup)] = imitation
@@ -200,8 +199,7 @@ class StandInResponses(Ec2Requests):
 
     def call_action(self) -> Any:
         if self._get_action() in _LAUNCHES:
-            # A build that launches has its source, whatever it fails on later.
-            self.ec2_backend.take_lookups(build_of(_user_agent()))
+            self.ec2_backend.held_lookups.note_launch(command_of(_user_agent()))
             for part in (self.params, self.params.get("LaunchTemplateData"), self.params.get("LaunchSpecification")):
                 if part and part.get("ImageId"):
                     try:
@@ -221,8 +219,21 @@ class StandInResponses(Ec2Requests):
 
     def describe_images(self) -> ActionResult:
         filters = self._filters_from_querystring()
+        if self.ec2_backend.held_lookups.is_build(command_of(_user_agent())):
+            self._await_available(self._get_param("ImageIds", []))
         images = self._replacements(filters[REPLACED]) if REPLACED in filters else self._looked_up(filters)
         return ActionResult({"Images": images})
+
+    def _await_available(self, image_ids: Sequence[str]) -> None:
+        """Wait a little for pending AMIs: after seeing one, Packer's amazon plugin 1.8 pauses for 15 s."""
+        backend = self.ec2_backend
+        pending = [backend.amis[one] for one in image_ids if one in backend.amis]
+
+        def probe() -> Ok[None] | Pending:
+            return Pending("pending") if any(image.state == "pending" for image in pending) else Ok(None)
+
+        with backend.hardware.lock.released(), suppress(WaitTimeout):
+            wait_until("the AMI", probe, deadline=Deadline.after(_PENDING_SECONDS), interval=0.05)
 
     def _replacements(self, run_ids: Sequence[str]) -> list[Any]:
         """Describe what the stand-ins of some runs have replaced, in the form of images."""
@@ -244,14 +255,11 @@ class StandInResponses(Ec2Requests):
         backend, patterns, by_id = self.ec2_backend, self._take_name_patterns(), self._get_param("ImageIds", [])
         lookup = Lookup.of_request(self._get_param("Owners", []), filters, by_id, patterns)
         # Terraform's provider drops an image that has another id than it has asked for.
-        keeps_id = by_id and not build_of(_user_agent())
-        if not keeps_id and (answer := backend.answer(lookup)):
+        if not by_id and (answer := backend.answer(lookup)):
             return [answer]
         named = [backend.resolved(image_id) for image_id in by_id or filters.get("image-id", ())]
         if any(isinstance(image_id, ForeignImageId) for image_id in named):
             return [backend.shown(one) for one in named if bootable(one) in backend.amis]
-        if by_id and lookup.image_id not in backend.amis and build_of(_user_agent()):
-            backend.in_place_of(lookup)  # before moto refuses the id
         found = self._matching_images(patterns, with_unlisted=bool(named))
         return found if by_id else self._real_or_stand_in(lookup, found, named)
 

@@ -169,7 +169,7 @@ class CloudApi:
         http_port: int = 80,
         https_port: int = 443,
         ca: CertificateAuthority | None = None,
-        sites: Mapping[str, Sequence[str]] | None = None,
+        sites: Mapping[str, str] | None = None,
         registry: RegistryFront | None = None,
     ) -> None:
         """Serve HTTP and, with a CA, HTTPS; port 0 means any free port. Raises Ec2Error.
@@ -181,7 +181,7 @@ class CloudApi:
         from nomad_testkit.ec2.api.sites import with_sites
 
         downloads = PublicDownloads(self._application, self._hardware, self.instance, lambda: self._separated.closed)
-        application = with_sites(downloads, sites or {}, registry)
+        application = with_sites(downloads, sites or {}, self._ec2.held_lookups.hold_download, registry)
         self._hardware.reserved.add(address)
         self._ca = ca
         self._servers.append(ApiServer(address, http_port, application))
@@ -324,18 +324,26 @@ class CloudApi:
                     self.given_images.append(image.image_id)
 
     def take_lookups(self, client: str) -> dict[str, Any]:
-        """Return and forget the lookups of a build or run that found no real image, the latest one last."""
+        """Return and forget the lookups of a run that found no real image, the latest one last."""
         with self._lock:
             return {"lookups": self._ec2.take_lookups(client)}
 
     def answer_lookup(self, client: str, lookup: Mapping[str, Any], image_id: str, name: str) -> None:
-        """Answer a lookup of a build or run with an image from now on, under `name` unless that is empty."""
+        """Answer a lookup of a run or command with an image from now on, under `name` unless that is empty."""
         with self._lock:
             self._ec2.answer_lookup(client, lookup, image_id, name)
 
-    def held_lookups(self, client: str, seconds: float) -> dict[str, Any]:
-        """Return the new lookups of a command, whose requests wait for `release_lookup`; wait a while for one."""
-        return dict(self._ec2.held_lookups.take(client, seconds))
+    def held_lookups(self, client: str, seconds: float, is_build: bool = False) -> dict[str, Any]:
+        """Return the new lookups and URLs of a command, whose requests wait for their release; wait a while for one."""
+        return dict(self._ec2.held_lookups.take(client, seconds, is_build=is_build))
+
+    def release_download(self, client: str, url: str, folder: str) -> None:
+        """Let the downloads of a URL go on, from a folder unless that is empty."""
+        self._ec2.held_lookups.release_download(client, url, folder)
+
+    def end_holding(self, client: str) -> None:
+        """Hold no more requests for a command."""
+        self._ec2.held_lookups.end(client)
 
     def release_lookup(self, client: str, lookup: Mapping[str, Any]) -> None:
         """Let the requests of a command with a lookup go on, with or without an answer."""

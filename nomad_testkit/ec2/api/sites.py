@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from urllib.parse import quote
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from werkzeug.exceptions import NotFound
@@ -13,23 +17,41 @@ from nomad_testkit.ec2.registry.front import RegistryFront
 
 
 def with_sites(
-    application: WSGIApplication, sites: Mapping[str, Sequence[str]], registry: RegistryFront | None = None
+    application: WSGIApplication,
+    sites: Mapping[str, str],
+    provide: Callable[[str, Callable[[], None]], Sequence[str]],
+    registry: RegistryFront | None = None,
 ) -> WSGIApplication:
     """Return an application that serves sites and container registries by name, and `application` under all others.
 
-    A site has the files of all its folders, to which the caller may add later.
+    For a URL that a site's folder does not have, `provide` returns further folders. While it works, it calls its second
+    argument every few seconds.
     """
 
     def answer(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         name = environ.get("HTTP_HOST", "").partition(":")[0].lower()
         if registry is not None and registry.serves(name):
             return registry(environ, start_response)
-        if name in sites:
-            site = SharedDataMiddleware(_missing(name, sites[name]), [("/", folder) for folder in sites[name]])
-            return site(environ, start_response)
-        return application(environ, start_response)
+        if name not in sites:
+            return application(environ, start_response)
+        folders, path = [sites[name]], environ["PATH_INFO"]
+        if not os.path.isfile(sites[name] + path):  # noqa: PTH113 - Path raises an error for a name that is too long
+            folders += provide(f"https://{name}{quote(path, safe='/+')}", partial(_keep_client_waiting, environ))
+        site = SharedDataMiddleware(_missing(name, folders), [("/", folder) for folder in folders])
+        return site(environ, start_response)
 
     return answer
+
+
+def _keep_client_waiting(environ: WSGIEnvironment) -> None:
+    """Send an interim response: Ansible's get_url gives up after 10 s of silence.
+
+    Go's client has no such timeout, and older ones refuse more than five interim responses.
+    """
+    is_go = environ.get("HTTP_USER_AGENT", "").startswith("Go-http-client")
+    if environ["SERVER_PROTOCOL"] == "HTTP/1.1" and not is_go:
+        with suppress(OSError):  # the final response fails too, and is logged
+            environ["werkzeug.socket"].sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
 
 
 def _missing(name: str, folders: Sequence[str]) -> NotFound:

@@ -49,6 +49,7 @@ class AwsTarget(OnEc2):
 
     name: ClassVar[str] = "aws"
     is_real_account: ClassVar[bool] = True
+    uploads_agents: ClassVar[bool] = True
     own_image: ClassVar[None] = None
     teardown_seconds: ClassVar[float] = 600.0
     """AWS takes a minute or two to terminate an instance, and then deletes its network interface."""
@@ -58,8 +59,6 @@ class AwsTarget(OnEc2):
         self.region, self.endpoint_url = choices.region, choices.endpoint_url
         self.inbound_cidrs, self.time_limit = choices.inbound_cidrs, choices.max_time
         self._skips_permissions = False
-        # The hosts of another API than that of AWS may lack the internet.
-        self.uploads_agents = choices.endpoint_url is not None
 
     @property
     def credentials(self) -> Mapping[str, str] | None:

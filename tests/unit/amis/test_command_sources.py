@@ -47,11 +47,11 @@ def run(lab: Lab, mirror: FileSite, said: list[str], monkeypatch: pytest.MonkeyP
 
     def run(command: Callable[[Any], Any], service: str = "ec2", **settings: Any) -> Any:
         sources = CommandSources(target_of(lab).ec2, Settings(source_mirror=mirror.url, **settings), said.append)
-        with sources.attended() as variables, ThreadPoolExecutor(1) as pool:
+        with sources.requests.attended() as variables, ThreadPoolExecutor(1) as pool:
             config = Config(user_agent_extra=f"exec-env/{variables['AWS_EXECUTION_ENV']}", proxies={})
             running = pool.submit(command, lab.client(service, config=config))
             while not running.done():
-                sources.answer_next(0.01)
+                sources.requests.answer_next(0.01)
         return running.result()
 
     return run

@@ -195,3 +195,16 @@ def test_packer_gets_the_users_aws_settings_only_for_aws(monkeypatch: pytest.Mon
 def test_a_provisioners_error_is_found(output: list[str], index: int) -> None:
     lines = ["Provisioning with shell script: /tmp/a", *output, "Provisioning step had errors", "Error deleting"]
     assert provisioner_error([f"==> amazon-ebs.a: {line}".strip() for line in lines]) == output[index]
+
+
+def test_the_time_of_an_answer_does_not_count_for_the_build(fake: Fake, folder: Path, tmp_path: Path) -> None:
+    fake(f"until [ -e {tmp_path}/answered ]; do sleep 0.01; done; echo '1,web,artifact,0,id,us-east-1:ami-1'")
+    clock = [0.0]
+
+    def download() -> None:
+        clock[0] += 2 * SECONDS
+        (tmp_path / "answered").touch()
+
+    deadline = Deadline.after(SECONDS, clock=lambda: clock[0])
+    template = Template(folder)
+    assert packer.build(found(), template, os.environ, deadline=deadline, progress=print, meanwhile=download) == "ami-1"

@@ -1,7 +1,8 @@
 """What a build gets for the source AMI that it looks up; a client of the cloud's API plays Packer."""
 
 import hashlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -79,23 +80,31 @@ class Builds:
         """Return the description of the source AMI that a new build gets."""
         settings = Settings(source_mirror=self.site.url, source_stand_in=stand_in, source_images=tuple(lines))
         sources = SourceImages(target_of(self.lab), settings, print, **how)
-        agent = "".join(f"exec-env/{value}" for value in sources.environment.values())
-        ec2, ssm = (self.lab.client(name, config=Config(user_agent_extra=agent, proxies={})) for name in ("ec2", "ssm"))
 
-        def packer() -> Any:
-            assert not ec2.describe_images(**named("self", "the new AMI"))["Images"]
+        def packer(variables: Mapping[str, str]) -> Any:
+            config = Config(user_agent_extra="".join(f"exec-env/{value}" for value in variables.values()), proxies={})
+            ec2, ssm = (self.lab.client(name, config=config) for name in ("ec2", "ssm"))
+            for of_new_name in (named("self", "the new AMI"), {**named("", "the new AMI"), "Owners": []}):
+                assert not ec2.describe_images(**of_new_name)["Images"]
             try:
                 by_parameter = "Name" in request and {"ImageIds": [ssm.get_parameter(**request)["Parameter"]["Value"]]}
                 images = ec2.describe_images(**(by_parameter or request))["Images"]
-            except ClientError as error:
-                raise PackerError(str(error)) from error
+            except ClientError:
+                images = []
             if not images:
-                raise PackerError("No AMI was found matching filters")
+                raise PackerError("it is not there, in the words of some plugin")
             then(ec2)
             return images
 
-        with substitutions.collected() as self.stated:
-            (image,) = sources.supplied(packer)
+        with (
+            substitutions.collected() as self.stated,
+            ThreadPoolExecutor(1) as pool,
+            sources.attended() as attendance,
+        ):
+            running = pool.submit(packer, attendance.variables)
+            while wait([running], timeout=0.01).not_done:
+                attendance.answer_next()
+            (image,) = running.result()
         return image
 
 
@@ -154,7 +163,9 @@ def test_a_stand_in_needs_the_option_and_the_errors_line_and_an_import_work(
     assert call("ami", "import", "disk", "--name", stand_in["Name"], *owner, "--user", "ops").exit_code == 0
     (imported,) = imported_images()
     image = builds.source(request_)
-    assert (image["ImageId"], imported.user, builds.stated) == (imported.ami_id, "ops", [])
+    (asked,) = request_.get("ImageIds", [imported.ami_id])
+    assert (image["ImageId"], image["Description"]) == (asked, imported.local().description)
+    assert (imported.user, builds.stated) == ("ops", [])
     assert (image["Name"], image["OwnerId"]) == (stand_in["Name"], stand_in["OwnerId"])
     for one in (image, stand_in):
         assert one["RootDeviceName"] == ("/dev/sda1" if one["OwnerId"] == CANONICAL else "/dev/xvda")
@@ -167,16 +178,28 @@ def test_nothing_stands_in_for_a_forged_image(builds: Builds) -> None:
         builds.source(DEBIAN_12, stand_in=True)
 
 
-@pytest.mark.parametrize(("words", "launches"), [("no such subnet", False), ("a script: InvalidAMIID.NotFound", True)])
-def test_a_build_that_fails_otherwise_is_not_repeated(builds: Builds, words: str, launches: bool) -> None:
-    def fail(ec2: Any) -> None:
-        if launches:
-            ec2.run_instances(ImageId=AMI, MinCount=1, MaxCount=1)
-        raise PackerError(words)
+def test_nothing_stands_in_for_what_a_build_looks_up_after_its_launch(builds: Builds) -> None:
+    def clean_up(ec2: Any) -> None:
+        ec2.run_instances(ImageId=AMI, MinCount=1, MaxCount=1)
+        assert ec2.describe_images(**named("self", "earlier-*"))["Images"] == []
 
-    with pytest.raises(PackerError, match=words):
-        builds.source({"ImageIds": [AMI]}, stand_in=True, then=fail)
+    builds.source({"ImageIds": [AMI]}, stand_in=True, then=clean_up)
     assert builds.stated == []
+
+
+@pytest.mark.parametrize(
+    ("source_names", "lines", "stand_in"), [(["golden"], [], True), ([None], ["golden = debian-12"], False)]
+)
+def test_the_template_tells_its_source_from_the_name_of_its_new_ami(
+    builds: Builds, source_names: list[str | None], lines: list[str], stand_in: bool
+) -> None:
+    image = builds.source(named("self", "golden"), lines=lines, stand_in=stand_in, source_names=lambda: source_names)
+    assert image["Name"] == "golden"
+
+
+def test_a_parameter_of_the_account_gets_a_hint(builds: Builds) -> None:
+    with pytest.raises(PackerError, match="If /corp/base holds an AMI, give it a line"):
+        builds.source({"Name": "/corp/base"}, stand_in=True)
 
 
 BY_ID = {"ImageIds": ["ami-09730698a875f6abd"]}

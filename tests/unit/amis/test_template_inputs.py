@@ -37,7 +37,7 @@ def values(made: TemplateInputs, options: dict[str, str]) -> dict[str, str]:
         ({"nomad_version": "1.1.1", "ami_name_prefix": "ours", "tags": "["}, {}, {}),
         ({"nomad_version": "1.1.1"}, VERSION, {"nomad_version": "1.9.7"}),
         ({"nomad_version": None}, {}, {"nomad_version": Settings().nomad_version}),
-        ({"nomad_version": "1.1.1"}, {"nomad_cached_releases": "true"}, {"nomad_version": Settings().nomad_version}),
+        ({"nomad_version": "1.1.1"}, {"nomad_cached_releases": "true"}, {}),
         ({"tags": "{}"}, {}, {"tags": '{"nomad-testkit-run": "nt-1"}'}),
         (
             {"host_scripts": "", "ami_name_prefix": "ours"},
@@ -56,12 +56,12 @@ def test_each_variable_that_a_run_changes_is_printed_and_a_replaced_version_is_a
     pinned = {"consul_version": "1.9.6", "nomad_version": None, "aws_region": "us-east-1", "ec2_endpoint": "secret"}
     declared = Declarations({**pinned, "own": ""}, ONE, [], sensitive=frozenset({"ec2_endpoint"}))
     made = TemplateInputs.of(Template(Path("web"), {"own": "value"}), declared, True)
-    settings = Settings.load(options={"nomad_cached_releases": "true"}, environ={})
+    settings = Settings.load(options={"nomad_consul_version": "1.14.0"}, environ={})
     printed: list[str] = []
     with substitutions.collected() as stated:
         made.report(made.filled("nt-1", Path(), settings, TARGET, []), settings, printed.append, bundled=False)
     replaced = f"the build sets consul_version to {settings.consul_version} instead of the template's 1.9.6"
-    assert stated == [f"{replaced} (--nomad-consul-version chooses the version)"]
+    assert stated == [f"{replaced} (by option --nomad-consul-version)"]
     assert printed == [
         "the build sets aws_region to eu-west-1 instead of us-east-1",
         "the build sets ec2_endpoint to http://ec2 instead of a sensitive value",

@@ -532,7 +532,7 @@ def test_omitted_metadata_options_stay_unchanged(lab: Lab) -> None:
 def test_a_site_is_a_folder_and_names_what_it_has(tmp_path: Path) -> None:
     (tmp_path / "consul").mkdir()
     (tmp_path / "consul" / "SHA256SUMS").write_text("0a1b")
-    client = Client(with_sites(Response("the API"), {"releases.example.com": [str(tmp_path)]}))
+    client = Client(with_sites(Response("the API"), {"releases.example.com": str(tmp_path)}, lambda *_: []))
 
     def get(path: str, site: str = "releases.example.com") -> tuple[int, str]:
         with client.get(path, base_url=f"https://{site}") as answer:
