@@ -2,8 +2,8 @@
 
     python3 host_signature.py --key FILE SHA256SUMS SIGNATURE
 
-exits with status 0 if it is valid, otherwise with 1 and the reason on standard error. It needs gpgv, which every Debian
-and Ubuntu has.
+exits with status 0 if it is valid, otherwise with 1 and the reason on standard error. It needs gpgv, or else gpg,
+which is all that Amazon Linux 2023 has.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import base64
 import binascii
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -34,7 +35,10 @@ def signature_fault(sums: Path, signature: Path, key: Path = KEY) -> str:
         return f"the key {key} cannot be read: {error}"
     with tempfile.TemporaryDirectory(prefix="nomad-testkit-key-") as folder:
         Path(folder, "ring.gpg").write_bytes(ring)
-        command = ["gpgv", "--homedir", folder, "--status-fd", "1", "--keyring", f"{folder}/ring.gpg"]
+        options = ["--homedir", folder, "--status-fd", "1", "--keyring", f"{folder}/ring.gpg"]
+        command = ["gpgv", *options]
+        if not shutil.which("gpgv"):
+            command = ["gpg", "--batch", "--no-default-keyring", "--trust-model", "always", *options, "--verify"]
         try:
             done = subprocess.run(
                 [*command, str(signature), str(sums)],
@@ -44,9 +48,9 @@ def signature_fault(sums: Path, signature: Path, key: Path = KEY) -> str:
                 check=False,
             )
         except FileNotFoundError:
-            return "gpgv is not installed: install the package gpgv (Debian, Ubuntu) or gnupg2 (others)"
+            return "neither gpgv nor gpg is installed: install the package gpgv (Debian, Ubuntu) or gnupg2 (others)"
         except subprocess.TimeoutExpired:
-            return f"gpgv did not end within {SECONDS:.0f} s"
+            return f"{command[0]} did not end within {SECONDS:.0f} s"
     lines = [line.split()[1:] for line in done.stdout.decode("utf-8", "replace").splitlines() if "[GNUPG:]" in line]
     status = {words[0]: words[1:] for words in lines if words}
     if "BADSIG" in status:

@@ -1,6 +1,7 @@
 """Check the signatures of SHA256SUMS with the real gpgv."""
 
 import hashlib
+import shutil
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -114,6 +115,23 @@ def test_the_key_that_is_brought_along_is_the_pinned_one() -> None:
 def test_a_missing_gpgv_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert "install the package gpgv" in host_signature.signature_fault(tmp_path / "sums", tmp_path / "sums.sig")
+
+
+def test_gpg_serves_where_gpgv_is_missing(
+    release_keys: SigningKeys, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "gpg").symlink_to(str(shutil.which("gpg")))
+    monkeypatch.setenv("PATH", str(tmp_path))
+    (sums := tmp_path / "sums").write_bytes(SUMS)
+    (key := tmp_path / "key").write_bytes(release_keys.public("ours"))
+
+    def fault(content: bytes, signer: str) -> str:
+        (tmp_path / "sig").write_bytes(release_keys.sign(content, signer))
+        return host_signature.signature_fault(sums, tmp_path / "sig", key)
+
+    assert fault(SUMS, "ours") == ""
+    assert "does not match the file" in fault(b"other sums", "ours")
+    assert fault(SUMS, "another").startswith("it is signed by")
 
 
 @pytest.mark.parametrize("subkey", ["B0B441097685B676", "C820C6D5CD27AB87"])
