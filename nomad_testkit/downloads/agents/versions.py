@@ -19,9 +19,9 @@ from nomad_testkit.old_names import provide_old_names
 
 provide_old_names(__name__)
 
-_BUSINESS_SOURCE_LICENCE: dict[Product, tuple[int, int]] = {
-    "consul": (1, 17),
-    "nomad": (1, 7),
+_BUSINESS_SOURCE_LICENCE: dict[Product, tuple[int, ...]] = {
+    "consul": (1, 16, 4),
+    "nomad": (1, 6, 4),
     "vault": (1, 15),
     "packer": (1, 10),
 }
@@ -98,11 +98,12 @@ def named_versions(constraint: str) -> list[str]:
 def licence(name: Product, version: str) -> str:
     """Return the SPDX id of a version's licence.
 
-    >>> licence("nomad", "1.6.1"), licence("nomad", "1.11.3")
+    >>> licence("nomad", "1.6.1"), licence("nomad", "1.6.10")
     ('MPL-2.0', 'BUSL-1.1')
     """
     first = _BUSINESS_SOURCE_LICENCE.get(name)
-    return "BUSL-1.1" if first and _minor(version) >= first else "MPL-2.0"
+    numbers = tuple(map(int, re.findall(r"\d+", version)[:3]))
+    return "BUSL-1.1" if first and numbers >= first else "MPL-2.0"
 
 
 def is_newer(version: str, than: str) -> bool:
