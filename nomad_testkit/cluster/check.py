@@ -45,6 +45,7 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.events import CheckEvent, WaitEvent, emit
 from nomad_testkit.jobs import crashes
+from nomad_testkit.jobs.task_runs import MIN_HEALTHY_TIME
 from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.wait import DEFAULT_WITHIN, Broken, Deadline, Ok, Pending, is_seconds, wait_until
 
@@ -345,11 +346,11 @@ class _Rounds:
         watches = {check: [job._crashes for job in check._watched_jobs(self._cluster)] for check in self._passing}
 
         def report(seen: str) -> None:
-            emit(WaitEvent(run_of(self._cluster), seen, crashes.MIN_HEALTHY_TIME))
+            emit(WaitEvent(run_of(self._cluster), seen, MIN_HEALTHY_TIME))
             if on_pending:
                 on_pending(seen)
 
-        failed = crashes.watch(chain.from_iterable(watches.values()), crashes.MIN_HEALTHY_TIME, report)
+        failed = crashes.watch(chain.from_iterable(watches.values()), MIN_HEALTHY_TIME, report)
         for check, own in watches.items():
             if verdict := next((failed[watch] for watch in own if watch in failed), None):
                 del self._passing[check]

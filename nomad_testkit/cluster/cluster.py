@@ -330,7 +330,7 @@ class Cluster(OldCluster):
         var_files: Sequence[str | Path] = (),
         stop_within: float | Deadline = 180.0,
         keep_id: bool = False,
-        may_crash: bool = False,
+        may_crash: bool | None = None,
         **variables: Any,
     ) -> Iterator[Job]:
         """Run a job for the duration of a `with` block, then purge it and wait until none of its allocations runs.
@@ -346,12 +346,13 @@ class Cluster(OldCluster):
         - `stop_within`: the seconds that the job and its children may take to stop.
         - `keep_id`: add no suffix, so that the job can read its own variables (``nomad/jobs/ID``) and Vault secrets.
           It never replaces or purges another job with that id, even a stopped one.
-        - `may_crash`: accept tasks that crash within their `min_healthy_time`.
+        - `may_crash`: True accepts tasks that crash within their `min_healthy_time`, and False fails at the first
+          such crash. By default, a task may recover.
         - Any other argument is a variable of the job, and overrides `var_files`.
 
         Once a check of the job or of its services has passed, or `Job.running` has listed an allocation, its tasks have
         to outlive their `min_healthy_time`. The end of the block waits for what is left of that time, and raises
-        CheckFailed after a crash. On a connected cluster, the job is kept apart from those of others.
+        CheckFailed if a task does not stay up. On a connected cluster, the job is kept apart from those of others.
 
         Raises UsageError for a job that Nomad cannot parse, a variable that it does not declare or an id that is taken,
         AgentApiError if Nomad rejects the job, and WaitTimeout if it does not stop. An error while stopping never hides
@@ -384,7 +385,7 @@ class Cluster(OldCluster):
             finally:
                 self._submitted.remove(made)
 
-    def job(self, job_id: str, *, namespace: str | None = None, may_crash: bool = False) -> Job:
+    def job(self, job_id: str, *, namespace: str | None = None, may_crash: bool | None = None) -> Job:
         """Return a job that Nomad has already, such as one from your Terraform. Nothing stops it or undoes a change.
 
         Raises UsageError if there is no such job.

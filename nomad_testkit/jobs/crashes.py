@@ -8,154 +8,21 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
-from typing import Any
 
 from nomad_testkit.errors import AgentApiError, Cause, CheckFailed, WaitTimeout, stable
 from nomad_testkit.jobs.base import BaseJob
-from nomad_testkit.jobs.intended_exits import is_intended
-from nomad_testkit.jobs.task_events import last_event, out_of_memory
+from nomad_testkit.jobs.recovery import Recovery
+from nomad_testkit.jobs.task_events import last_event
 from nomad_testkit.jobs.task_output import read_output
+from nomad_testkit.jobs.task_runs import SECOND, Json, Task, TaskKey, TaskRun, YoungRun, is_batch, tasks_of
 from nomad_testkit.results.values import value_of
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
-Json = Mapping[str, Any]
-_Key = tuple[str, str]
-"""The id of an allocation, and the name of a task."""
-
-MIN_HEALTHY_TIME = 10.0
-"""Nomad's default, in seconds. A check watches no longer, since a test may want to act during a long deployment."""
 _REMEDY = "If the test expects crashes, submit the job with may_crash=True."
 PATIENCE = 60.0
-"""Seconds for which Nomad may fail to respond, as during an election, or a task to start."""
-_SECOND = 1e9
-_ENDS = ("Terminated", "Killing", "Restart Signaled", "Sibling Task Failed")
-_SIGNALS_OF_OPERATORS = (1, 2, 9, 15)
-
-
-@dataclass(frozen=True, slots=True)
-class _Run:
-    """One run of a task, from its start to the event that ended it."""
-
-    started: int
-    """In nanoseconds since the epoch, by the clock of its host."""
-    end: Json | None = None
-    got_signal: bool = False
-    """Whether Nomad has sent it one."""
-
-    @property
-    def seconds(self) -> float:
-        """How long it has lasted; infinite while it runs."""
-        return (self.end["Time"] - self.started) / _SECOND if self.end else math.inf
-
-    @property
-    def was_killed(self) -> bool:
-        """Whether a signal from outside may have ended it. A shell reports one as 128 plus its number."""
-        details = (self.end or {}).get("Details") or {}
-        if details.get("oom_killed") == "true":
-            return False
-        number = int(details.get("signal") or 0) or int(details.get("exit_code") or 0) - 128
-        return self.got_signal or number in _SIGNALS_OF_OPERATORS
-
-
-def _runs(state: Json) -> list[_Run]:
-    """List the runs among a task's events; Nomad keeps the last ten."""
-    runs: list[_Run] = []
-    for event in state.get("Events") or ():
-        kind = event.get("Type")
-        if kind == "Started":
-            runs.append(_Run(event["Time"]))
-        elif runs and not runs[-1].end and kind in _ENDS:
-            runs[-1] = replace(runs[-1], end=event)
-        elif runs and not runs[-1].end and kind == "Signaling":
-            runs[-1] = replace(runs[-1], got_signal=True)
-    return runs
-
-
-@dataclass(frozen=True, slots=True)
-class _Task:
-    """A main task or a sidecar in one allocation."""
-
-    allocation: Json
-    spec: Json
-    state: Json
-    runs: list[_Run]
-    min_healthy_time: float
-    is_finite: bool
-    """Whether it belongs to a batch job."""
-
-    @property
-    def key(self) -> _Key:
-        return self.allocation["ID"], self.spec["Name"]
-
-    @property
-    def is_wanted(self) -> bool:
-        return self.allocation["DesiredStatus"] == "run" and self.allocation["ClientStatus"] in ("pending", "running")
-
-    @property
-    def is_running(self) -> bool:
-        return bool(self.runs) and not self.runs[-1].end
-
-    @property
-    def is_due(self) -> bool:
-        """Whether it has not started yet, or waits for a restart after a crash."""
-        is_pending = self.state.get("State", "pending") == "pending"
-        return is_pending and (not self.runs or self.has_crashed(self.runs[-1]))
-
-    @property
-    def has_failed(self) -> bool:
-        """Whether Nomad has given it up."""
-        return bool(self.state.get("Failed")) or self.allocation["ClientStatus"] == "failed"
-
-    def describe_end(self, run: _Run) -> str:
-        end = run.end or {}
-        return " ".join(str(end.get("DisplayMessage") or end["Type"]).split()) + out_of_memory(end, self.spec)
-
-    def has_crashed(self, run: _Run) -> bool:
-        """Return whether a run has ended within `min_healthy_time`, although nobody asked it to."""
-        if not run.end or run.seconds >= self.min_healthy_time:
-            return False
-        if run.end["Type"] == "Terminated":
-            return not is_intended(run.end, self.spec.get("RestartPolicy") or {}, run.seconds, finite=self.is_finite)
-        is_unhealthy = str(run.end.get("DisplayMessage")).startswith("healthcheck:")
-        return is_unhealthy or bool(run.end.get("FailsTask")) or run.end["Type"] == "Sibling Task Failed"
-
-
-def _is_finite(spec: Json) -> bool:
-    return spec["Type"] in ("batch", "sysbatch")
-
-
-def _tasks(spec: Json, allocations: Iterable[Json]) -> Iterator[_Task]:
-    """List the tasks of a job's current version, without hooks: those may fail until what they wait for is there."""
-    groups = {group["Name"]: group for group in spec["TaskGroups"]}
-    for allocation in allocations:
-        if allocation["JobVersion"] != spec["Version"] or allocation["CreateIndex"] < spec["CreateIndex"]:
-            continue
-        group = groups[allocation["TaskGroup"]]
-        nanoseconds = (group.get("Update") or {}).get("MinHealthyTime")
-        seconds = MIN_HEALTHY_TIME if nanoseconds is None else nanoseconds / _SECOND
-        for task in group["Tasks"]:
-            lifecycle = task.get("Lifecycle") or {}
-            if not lifecycle.get("Hook") or lifecycle.get("Sidecar"):
-                state = (allocation.get("TaskStates") or {}).get(task["Name"]) or {}
-                yield _Task(allocation, task, state, _runs(state), seconds, _is_finite(spec))
-
-
-@dataclass(frozen=True, slots=True)
-class _Young:
-    """A run that a test has relied on before it had outlived its `min_healthy_time`."""
-
-    started: int
-    born: float
-    """Its start on this machine's monotonic clock."""
-    min_healthy_time: float
-
-    def ripe_at(self, longest: float) -> float:
-        """Return when it has been watched for long enough. A client reports a crash a little late."""
-        seconds = min(self.min_healthy_time, longest)
-        return self.born + seconds + min(1.0, seconds / 10)
+"""Seconds for which Nomad may fail to respond, as during an election, or a task to start or to recover."""
 
 
 class CrashWatch:
@@ -165,10 +32,12 @@ class CrashWatch:
     test may have caused it, with a fault or a signal.
     """
 
-    def __init__(self, job: BaseJob, *, is_off: bool) -> None:
+    def __init__(self, job: BaseJob, *, may_crash: bool | None) -> None:
         self._job = job
-        self.is_off = is_off
-        """Whether the test expects crashes."""
+        self.may_crash = may_crash
+        """True if the test expects crashes, False if it allows none, and None if a task may recover from them."""
+        self._recoveries: dict[tuple[str, ...], Recovery] = {}
+        """The tasks that have crashed, by their slots."""
         self.is_disturbed: Callable[[], bool] = bool
         """Returns whether a fault or an operation has touched the cluster since the job was submitted."""
         self._created: float | None = None
@@ -177,9 +46,9 @@ class CrashWatch:
         """Whether all earlier runs of the current version count too, since no wait has looked at them yet."""
         self._relied_at: float | None = None
         """When the test saw the job run; None once each task's run is known."""
-        self._young: dict[_Key, _Young] = {}
-        self._unstarted: set[_Key] = set()
-        self._last_starts: dict[_Key, int] | None = None
+        self._young: dict[TaskKey, YoungRun] = {}
+        self._unstarted: set[TaskKey] = set()
+        self._last_starts: dict[TaskKey, int] | None = None
         """While some tasks have not started: when each task last started. Every later run counts."""
         self._spec: Json | None = None
         """The job as Nomad has it, during a wait."""
@@ -207,6 +76,8 @@ class CrashWatch:
         """Keep a crash that has happened so far for the next wait: stopping or scaling the job would hide it."""
         with suppress(AgentApiError):  # the request that follows reports it
             seen = self.look(0)
+            if self._recoveries:
+                seen = watch([self], 0).get(self, seen)
             if isinstance(seen, Broken):
                 self._unreported = seen
         self.end_wait()
@@ -218,7 +89,7 @@ class CrashWatch:
     def forget(self) -> None:
         """Watch nothing more: the test has been told that the job fails."""
         self._relied_at = self._last_starts = self._unreported = None
-        self._young, self._unstarted = {}, set()
+        self._young, self._unstarted, self._recoveries = {}, set(), {}
 
     def end_wait(self) -> None:
         """Note that the test is in control again."""
@@ -232,7 +103,7 @@ class CrashWatch:
         if crash := self._unreported:
             self.forget()
             return crash
-        if self.is_off or (self._relied_at is None and not self._young):
+        if self.may_crash or (self._relied_at is None and not self._young and not self._recoveries):
             return Ok(None)
 
         is_first = self._spec is None
@@ -250,13 +121,16 @@ class CrashWatch:
             return Ok(None)
 
         self._spec = spec
-        tasks = list(_tasks(spec, allocations))
-        if failure := self._failure(tasks, is_first=is_first):
+        tasks = list(tasks_of(spec, allocations))
+        seen = self._crashes(tasks, asked_at, longest, is_first=is_first)
+        if isinstance(seen, Broken):
             self.forget()
             self._is_new = False
-            return failure
+            return seen
         self._note_runs(tasks, asked_at)
-        if can_wait_until_end and _is_finite(spec):  # the test may need it before it completes
+        if isinstance(seen, Pending):
+            return seen
+        if can_wait_until_end and is_batch(spec):  # the test may need it before it completes
             return Ok(None)
         return self._progress(asked_at, longest)
 
@@ -268,26 +142,48 @@ class CrashWatch:
             return Pending(f"the tasks of {self._job.id} have not outlived their min_healthy_time yet")
         return Ok(None)
 
-    def _failure(self, tasks: Sequence[_Task], *, is_first: bool) -> Broken | None:
-        if is_first and self.is_disturbed():
-            return None
-        crashes = [
-            (run, task)
-            for task in tasks
-            for run in self._watched(task)
-            if task.has_crashed(run) and not (is_first and run.was_killed)
-        ]
-        if crashes:
-            run, task = min(crashes, key=lambda crash: crash[0].started + crash[0].seconds * _SECOND)
-            how = f"ran for {run.seconds:.1f} s, less than its min_healthy_time of {task.min_healthy_time:g} s"
-            return self._broken(task, how, task.describe_end(run))
+    def _crashes(
+        self, tasks: Sequence[Task], now: float, longest: float, *, is_first: bool
+    ) -> Ok[None] | Pending | Broken:
+        """Judge the crashes so far; pending while a task has yet to recover."""
+        is_after_fault = is_first and self.is_disturbed()
+
+        def is_excused(run: TaskRun) -> bool:
+            return is_after_fault or (is_first and run.was_killed)
+
+        crashes = [(run, task) for task in tasks for run in self._watched(task) if task.has_crashed(run)]
+        crashes = [(run, task) for run, task in crashes if not is_excused(run)]
+        crashes.sort(key=lambda crash: crash[0].started + crash[0].seconds * SECOND)
+        if crashes and self.may_crash is False:
+            return self._crashed(*crashes[0])
+        for run, task in crashes:
+            if task.slot not in self._recoveries:
+                known = {(other.allocation["ID"], one.started) for one, other in crashes if other.slot == task.slot}
+                self._recoveries[task.slot] = Recovery(self._crashed(run, task), known, now + PATIENCE, self._as_young)
+
+        verdict: Ok[None] | Pending = Ok(None)
+        for slot, recovery in list(self._recoveries.items()):
+            seen = recovery.look([task for task in tasks if task.slot == slot], now, longest, is_excused)
+            if isinstance(seen, Broken):
+                return seen
+            if isinstance(seen, Pending):
+                verdict = seen
+            if recovery.has_ended:
+                del self._recoveries[slot]
+        return verdict if is_after_fault else self._failed_start(tasks) or verdict
+
+    def _crashed(self, run: TaskRun, task: Task) -> Broken:
+        how = f"ran for {run.seconds:.1f} s, less than its min_healthy_time of {task.min_healthy_time:g} s"
+        return self._broken(task, how, task.describe_end(run))
+
+    def _failed_start(self, tasks: Sequence[Task]) -> Broken | None:
         for task in tasks:
             if task.key in self._unstarted and task.has_failed and not task.runs:
                 event = last_event(task.allocation, {}).removeprefix(f"task {task.spec['Name']}: ")
                 return self._broken(task, "could not start", event)
         return None
 
-    def _watched(self, task: _Task) -> list[_Run]:
+    def _watched(self, task: Task) -> list[TaskRun]:
         """List the runs of a task whose crash would count."""
         runs = []
         if self._is_new and self._relied_at is not None and self._spec:
@@ -300,7 +196,7 @@ class CrashWatch:
             runs += [run for run in task.runs if run.started > self._last_starts.get(task.key, 0)][:1]
         return runs
 
-    def _note_runs(self, tasks: Sequence[_Task], asked_at: float) -> None:
+    def _note_runs(self, tasks: Sequence[Task], asked_at: float) -> None:
         """Keep the runs that go on and are still young; if the test has relied on the job anew, add all such runs."""
         wanted = [task for task in tasks if task.is_wanted]
         still_young = {}
@@ -321,14 +217,14 @@ class CrashWatch:
         else:
             self._relied_at = self._last_starts = None
 
-    def _as_young(self, task: _Task) -> _Young:
+    def _as_young(self, task: Task) -> YoungRun:
         started = task.runs[-1].started
-        born = time.monotonic() - max(0.0, time.time() - started / _SECOND)
+        born = time.monotonic() - max(0.0, time.time() - started / SECOND)
         if self._created is not None:  # the host's clock may be behind
             born = max(born, self._created)
-        return _Young(started, born, task.min_healthy_time)
+        return YoungRun(started, born, task.min_healthy_time)
 
-    def _broken(self, task: _Task, how: str, event: str) -> Broken:
+    def _broken(self, task: Task, how: str, event: str) -> Broken:
         allocation, name = task.allocation, task.spec["Name"]
         place = f"{allocation['Name']} on {self._job._host_name(allocation)}"
         reason = f"{self._job.id} crashed: task {name} of {place} {how}: {event}"

@@ -51,7 +51,7 @@ class Job(BaseJob):
     """
 
     def __init__(
-        self, nomad: NomadClient, spec: Mapping[str, Any], *, original_id: str = "", may_crash: bool = False
+        self, nomad: NomadClient, spec: Mapping[str, Any], *, original_id: str = "", may_crash: bool | None = None
     ) -> None:
         super().__init__(nomad, spec, original_id=original_id)
         self._inputs: dict[int | None, JobInputs] = {}
@@ -59,7 +59,7 @@ class Job(BaseJob):
         self._suffix = ""
         """What keeps a submitted job apart from others; empty for one that was only found."""
         self._dispatched: list[Job] = []
-        self._crashes = CrashWatch(self, is_off=_is_true("may_crash", may_crash))
+        self._crashes = CrashWatch(self, may_crash=None if may_crash is None else _is_true("may_crash", may_crash))
         self._host_of: HostFinder = lambda node: None
 
     def _join(self, host_of: HostFinder, host_names: Mapping[str, str], disturbed: Callable[[], bool]) -> None:
@@ -191,7 +191,7 @@ class Job(BaseJob):
         """Dispatch a parameterized job, or launch a periodic one now, and return the child. It is stopped with it."""
         __tracebackhide__ = True
         spec = changes.start_child(self, meta or {}, payload)
-        child = Job(self.nomad, spec, original_id=self.original_id, may_crash=self._crashes.is_off)
+        child = Job(self.nomad, spec, original_id=self.original_id, may_crash=self._crashes.may_crash)
         child.follow(self._server, gone=self._gone, leaderless=self._leaderless)
         child._join(self._host_of, self._host_names, self._crashes.is_disturbed)
         child._crashes.note_dispatch(self._crashes)
@@ -217,7 +217,7 @@ class Job(BaseJob):
         __tracebackhide__ = True
         require_no_crash([self._crashes], longest=0)
         if may_crash is not None:
-            self._crashes.is_off = _is_true("may_crash", may_crash)
+            self._crashes.may_crash = _is_true("may_crash", may_crash)
 
     def _as_new_version(self, spec: Json) -> Json:
         """Give a parsed job the identity of this one, and keep it apart from others in the same way."""
@@ -267,7 +267,7 @@ def submitted(
     var_files: Sequence[str | Path] = (),
     stop_within: float | Deadline = STOP_WITHIN,
     keep_id: bool = False,
-    may_crash: bool = False,
+    may_crash: bool | None = None,
     **variables: Any,
 ) -> Iterator[Job]:
     """Run a job on one server for the duration of a `with` block; `Cluster.submitted` explains the arguments."""

@@ -132,7 +132,7 @@ def submit(cluster: JobCluster, spec: Json, **how: Any) -> AbstractContextManage
     if containers and cluster.has("dedicated") and has_client_before(cluster, "1.7.0"):
         for task in containers:
             task.setdefault("User", "0")
-    return cluster.submitted(json.dumps(spec), **how)
+    return cluster.submitted(json.dumps(spec), **{"may_crash": False, **how})
 
 
 def has_client_before(cluster: JobCluster, version: str) -> bool:

@@ -45,6 +45,7 @@ PARTS = (
     "nomad_testkit.plugin.needs_hooks",
     "nomad_testkit.plugin.pausing",
     "nomad_testkit.plugin.progress_hooks",
+    "nomad_testkit.plugin.recovery_hooks",
     "nomad_testkit.plugin.report_hooks",
     "nomad_testkit.plugin.substitution_hooks",
     "nomad_testkit.plugin.suites",

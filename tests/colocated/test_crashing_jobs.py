@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import pytest
 from eventually import SECONDS
 from own_jobs import NO_SECOND_TRY, hcl
 
@@ -94,6 +95,7 @@ def test_a_job_that_crashes_fails_any_test_that_saw_it_run(nomad_cluster: Cluste
             "stopped": (service, after_its_crash(Job.stop)),
             "scaled": (shell(CRASHES_ON_REQUEST, group=NO_DEPLOYMENT), after_its_crash(lambda job: job.scale(0))),
         },
+        may_crash=False,
     )
     for name, said in found.items():
         assert f"crashed: task main of {name}-" in said, found
@@ -143,6 +145,27 @@ def test_a_sound_job_passes_also_in_a_hurry_and_after_it_was_killed(nomad_cluste
         "worker": (shell("sleep 6", group=RESTARTS), lambda job: wait_until("a run", job.running, within=SECONDS)),
     }
     assert outcomes(nomad_cluster, cases) == dict.fromkeys(cases, "passed")
+
+
+def test_by_default_a_task_may_recover_but_not_loop(nomad_cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    """The test sees each task before its first crash, after which only one of them stays up."""
+    policy = 'restart {\nattempts = 2\ndelay = "1s"\ninterval = "1h"\nmode = "delay"\n}'
+    first = "test -e local/tried || { touch local/tried; until [ -e local/crash ]; do sleep 0.2; done; exit 3; }"
+
+    def body(job: Job) -> None:
+        [allocation] = wait_until("an allocation", job.running, within=SECONDS)
+        request_crash(allocation)
+        wait_until("its restart", lambda: allocation.restarts, within=SECONDS)
+        job.stop()  # which watches a recovery for 10 s, and not for the job's hour
+
+    cases = {
+        name: (shell(f"{first}; {then}", group=f"{PATIENT}\n{policy}"), body)
+        for name, then in {"recovers": "exec sleep 1000", "loops": "exit 3"}.items()
+    }
+    found = outcomes(nomad_cluster, cases)
+    assert (found["recovers"], "crashed: task main of loops-" in found["loops"]) == ("passed", True), found
+    (line,) = [line for line in caplog.messages if line.startswith("a task has recovered")]
+    assert "crashed: task main of recovers-" in line
 
 
 def test_an_author_can_expect_crashes(nomad_cluster: Cluster) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import copy
+import logging
 import math
 from typing import Any
 
@@ -10,15 +12,16 @@ from fake_clock import Clock
 from verdicts import broken, pending
 
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.jobs import crashes
+from nomad_testkit.jobs import crashes, recovery
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.crashes import CrashWatch
+from nomad_testkit.jobs.task_runs import MIN_HEALTHY_TIME
 from nomad_testkit.wait import Broken, Ok
 
 Json = dict[str, Any]
 
 SECOND = 10**9
-IN_A_CHECK, AT_THE_END = crashes.MIN_HEALTHY_TIME, math.inf
+IN_A_CHECK, AT_THE_END = MIN_HEALTHY_TIME, math.inf
 FOR_EVER = {"RestartPolicy": {"Mode": "delay"}}
 
 
@@ -35,10 +38,12 @@ class Scene:
         self.spec: Json = {"ID": "web", "Type": kind, "Version": 0, "CreateIndex": 1, "Stop": False}
         self.spec |= {"SubmitTime": 0, "TaskGroups": groups}
         self.allocation: Json = {"ID": "a", "Name": "web.g[0]", "NodeName": "n", "TaskGroup": "g", "JobID": "web"}
+        self.allocation["NodeID"] = "node"
+        self.earlier: list[Json] = []
         self.allocation |= {"Namespace": "default", "JobVersion": 0, "CreateIndex": 2, "TaskStates": {"t": self.state}}
         self.allocation |= {"DesiredStatus": "run", "ClientStatus": "running"}
         nomad: Any = self
-        self.watch = CrashWatch(BaseJob(nomad, self.spec), is_off=False)
+        self.watch = CrashWatch(BaseJob(nomad, self.spec), may_crash=False)
         self.watch.note_submission()
 
     def in_namespace(self, name: str) -> Scene:
@@ -50,7 +55,7 @@ class Scene:
     def job_allocations(self, job_id: str) -> list[Json]:
         if self.is_silent:
             raise AgentApiError("nomad", "http://nomad", None, "connection refused")
-        return [self.allocation]
+        return [self.allocation, *self.earlier]
 
     def logs(self, *_: str, **__: object) -> str:
         return "error: gave up\n"
@@ -81,6 +86,7 @@ class Scene:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     made = Clock()
+    monkeypatch.setattr(recovery, "logger", logging.getLogger(__name__))  # or this session's summary gets the lines
     monkeypatch.setattr(crashes, "time", type("Time", (), {"time": made, "monotonic": made}))
     return made
 
@@ -285,3 +291,74 @@ def test_a_watch_fails_if_nomad_stays_silent(clock: Clock, monkeypatch: pytest.M
     scene.is_silent = True
     scene.watch.rely()
     assert crashes.watch([scene.watch], AT_THE_END) == {scene.watch: pending("it is unknown", "connection refused")}
+
+
+def lenient(clock: Clock, attempts: int = 3, **how: Any) -> Scene:
+    """Return a job with the default of `may_crash`, whose task has crashed once during a check."""
+    scene = started(clock, task={"RestartPolicy": {"Attempts": attempts}}, **how)
+    scene.watch.may_crash = None
+    scene.watch.rely()
+    scene.exits(3, after=1)
+    assert scene.look() == pending("has crashed, and has yet to stay up")
+    return scene
+
+
+def test_a_task_that_recovers_passes_with_a_line(clock: Clock, caplog: pytest.LogCaptureFixture) -> None:
+    scene = lenient(clock)
+    scene.event("Started", after=15)
+    assert (scene.look(after=10), caplog.messages) == (pending(), [])
+    assert (scene.look(after=1.1), scene.ends_its_block()) == (Ok(None), Ok(None))
+    (line,) = caplog.messages
+    assert line.startswith("a task has recovered: web crashed: task t of web.g[0] on n ran for 1.0 s")
+
+
+def test_a_recovery_is_watched_for_the_jobs_own_time(clock: Clock) -> None:
+    scene = lenient(clock, group=min_healthy_time(90))
+    scene.event("Started", after=1)
+    assert scene.look(after=12) == Ok(None)
+    assert scene.ends_its_block() == pending()
+    scene.exits(3, after=70)
+    assert scene.look(longest=AT_THE_END) == broken()
+
+
+@pytest.mark.parametrize(("attempts", "pause", "crashes_allowed"), [(0, 1, 2), (4, 1, 4), (100, 25, 3)])
+@pytest.mark.parametrize("is_seen_running", [False, True])
+def test_a_crash_loop_fails_after_its_attempts_or_a_minute(
+    clock: Clock, attempts: int, pause: int, crashes_allowed: int, is_seen_running: bool
+) -> None:
+    scene = lenient(clock, attempts)
+    scene.event("Started")
+    for crash in range(2, crashes_allowed + 2):
+        scene.exits(crash, after=1)
+        if is_seen_running:
+            scene.event("Started", after=pause)
+            seen = scene.look()
+        else:
+            seen = scene.look(after=pause)
+            scene.event("Started")
+        assert seen == (pending() if crash <= crashes_allowed else broken("Exit Code: 3"))
+
+
+def test_a_task_that_stays_down_fails(clock: Clock) -> None:
+    assert lenient(clock).look(after=crashes.PATIENCE + 1) == broken()
+    scene = lenient(clock)
+    scene.allocation["ClientStatus"] = "failed"
+    assert scene.look() == broken()
+
+
+def test_a_task_may_recover_in_another_allocation(clock: Clock) -> None:
+    scene = lenient(clock, 0, group={"ReschedulePolicy": {"Attempts": 1}})
+    scene.allocation["ClientStatus"] = "failed"
+    assert scene.look() == pending()
+    scene.earlier.append(copy.deepcopy(scene.allocation))
+    scene.allocation |= {"ID": "b", "CreateIndex": 3, "ClientStatus": "running"}
+    scene.events.clear()
+    scene.event("Started", after=5)
+    assert (scene.look(), scene.look(after=12)) == (pending(), Ok(None))
+
+
+def test_another_nodes_task_is_no_recovery(clock: Clock) -> None:
+    scene = lenient(clock, kind="system")
+    sound = {"t": {"State": "running", "Events": scene.events[:1]}}
+    scene.earlier.append({**scene.allocation, "ID": "b", "NodeID": "other", "CreateIndex": 3, "TaskStates": sound})
+    assert scene.look(after=crashes.PATIENCE + 1) == broken()
