@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import functools
 import re
-import tomllib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,6 +19,7 @@ from nomad_testkit.examples.security import Security
 from nomad_testkit.examples.tables import example_error, read_table, toml_type
 from nomad_testkit.examples.variables import RESERVED, Variable, expand_input, expand_user_data, referred
 from nomad_testkit.extensions import EXAMPLES, load
+from nomad_testkit.files.toml import parse_toml
 from nomad_testkit.modules.bundle import examples_dir
 from nomad_testkit.modules.cluster_variables import ClusterModule
 from nomad_testkit.modules.consul_cluster import ConsulCluster
@@ -152,11 +152,12 @@ class Example:
             example: Example = next(kind for kind in load(EXAMPLES) if kind.files_in(folder)).of(folder)
             return example
         try:
-            tables = read_table(file, "", _File, tomllib.loads(file.read_text(encoding="utf-8-sig")))
+            document = parse_toml(file.read_text(encoding="utf-8-sig"))
         except (OSError, UnicodeDecodeError) as error:
             raise ExampleError(f"{file} cannot be read: {error}") from error
-        except tomllib.TOMLDecodeError as error:
+        except ValueError as error:
             raise ExampleError(f"{file} is not TOML: {error}") from error
+        tables = read_table(file, "", _File, document)
         declarations = {name: Variable.declared(file, name, table) for name, table in tables.variables.items()}
         groups = {name: _group(file, name, table) for name, table in tables.groups.items()}
         if not groups:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import tomllib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import Any
 
 from nomad_testkit.errors import near_miss
 from nomad_testkit.examples.tables import example_error, read_table, toml_type
+from nomad_testkit.files.toml import parse_toml
 from nomad_testkit.modules.user_data import is_compressed
 from nomad_testkit.old_names import warn_of_input
 
@@ -148,8 +148,8 @@ class Variable:
         if TYPES[self.type].python is str:
             return text
         try:
-            table = tomllib.loads(f"value = {text}")
-        except tomllib.TOMLDecodeError:
+            table = parse_toml(f"value = {text}")
+        except ValueError:
             return text  # `checked` refuses it
         return table["value"] if len(table) == 1 else text
 

@@ -172,15 +172,15 @@ def read_keys(file: Path) -> dict[str, object] | None:
 
     Raise SettingsError if the file is broken, unless it has nothing to do with Nomad.
     """
-    import tomllib
-
     import iniconfig
+
+    from nomad_testkit.files.toml import parse_toml
 
     data = b""
     try:
         text = (data := file.read_bytes()).decode("utf-8-sig")
         if file.suffix == ".toml":
-            keys: Any = tomllib.loads(text)
+            keys: Any = parse_toml(text)
             keys = (keys if file.name in _ALWAYS else keys.get("tool", {})).get("pytest")
             keys = keys.get("ini_options", keys) if keys else None
         else:
