@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import tomllib
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
@@ -13,7 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import TestkitError, UsageError, errors_as, near_miss
+from nomad_testkit.files.git.command import answer
+from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.ownership import replace_user_file, user_folder
+from nomad_testkit.files.toml import parse_toml
 from nomad_testkit.results.acceptances import EVERY_LOSS, Accepted
 from nomad_testkit.results.result import id_of
 from nomad_testkit.settings import Settings
@@ -24,6 +26,9 @@ FOLDER = "nomad-accepted"
 """The directory beside that file. It has one file for each acceptance, so that branches merge without a conflict."""
 MOST_BYTES = 4 * 2**20
 _HEADER = "# This failure does not stop a release. Delete the file to withdraw that."
+_FILE_HEADER = "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it."
+_NAMES_FOLDER = rf"{FOLDER}($|[^.*_[:alnum:]-]|\.($|[[:space:]]))"
+"""For `git grep`; a glob that covers the file too does not count."""
 _KEYS = {
     "id": (str, "a string"),
     "subject": (str, "a string"),
@@ -57,15 +62,55 @@ def read_accepted(file: Path) -> list[Accepted]:
     return [entry for one in files for entry in parse_accepted(_content_of(one), one)]
 
 
-def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
-    """Write each new acceptance to the directory beside a file, and return those. Raise TestkitError."""
-    known = {replace(one, reason="") for one in read_accepted(file)}
+def place_for_new(file: Path) -> Path:
+    """Return where new acceptances go: the directory beside a file, unless the repository knows only the file.
+
+    Scripts and CODEOWNERS that were written for release 0.7 name the file.
+    """
     folder = file.with_name(FOLDER)
+
+    def is_named(*pattern: str) -> bool:
+        return bool(answer(file.parent, "grep", "-I", "--files-with-matches", *pattern, "--", ":/"))
+
+    if folder.exists() or not (file.exists() or is_named("--fixed-strings", NAME)):
+        return folder
+    return folder if is_named("--extended-regexp", _NAMES_FOLDER) else file
+
+
+def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
+    """Write each new acceptance to `place_for_new`, and return those. Raise TestkitError."""
+    place = place_for_new(file)
+    with errors_as(TestkitError, f"{place} cannot be written", OSError, UnicodeError):
+        if place != file:
+            return _add_files(place, _new(file, acceptances))
+        with FileLock(file.parent, create=False).holding(f"another writer of {file}"):
+            return _append(file, _new(file, acceptances))
+
+
+def _new(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
+    known = {replace(one, reason="") for one in read_accepted(file)}
+    return [one for one in acceptances if replace(one, reason="") not in known]
+
+
+def _append(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
+    """Append entries; the file's comments and line endings stay."""
+    if not acceptances:
+        return []
+    is_new = not file.exists()
+    text = _content_of(file).decode() or _FILE_HEADER
+    more = "\n" + "".join(f"\n{as_toml(one)}" for one in acceptances)
+    text = text.rstrip() + (more.replace("\n", "\r\n") if "\r\n" in text else more)
+    entries = parse_accepted(text.encode(), file)  # a file that no night can read is never written
+    replace_user_file(file.resolve(), text)
+    if is_new:
+        file.chmod(0o644)
+    return entries[-len(acceptances) :]
+
+
+def _add_files(folder: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
     added: list[Accepted] = []
-    with errors_as(TestkitError, f"{folder} cannot be written", OSError, UnicodeError), ExitStack() as undo:
+    with ExitStack() as undo:
         for one in acceptances:
-            if replace(one, reason="") in known:
-                continue
             text = f"{_HEADER}\n{as_toml(one)}"
             # Two branches choose the same name only for the same content, which git merges.
             path = folder / f"{one.id}-{hashlib.sha256(text.encode()).hexdigest()[:8]}.toml"
@@ -107,10 +152,10 @@ def parse_accepted(content: bytes, file: Path) -> list[Accepted]:
         remedy = f"delete spent entries, or move some to files in {FOLDER}/"
         raise UsageError(f"{file}: expected at most {MOST_BYTES // 2**20} MiB, found more; {remedy}")
     try:
-        document = tomllib.loads(content.decode("utf-8-sig"))
+        document = parse_toml(content.decode("utf-8-sig"))
     except UnicodeError:
         raise UsageError(f"{file}: expected UTF-8, found another encoding") from None
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise UsageError(f"{file}: expected TOML, found an error: {error}") from None
     if unknown := sorted(document.keys() - {"accepted"}):
         raise UsageError(f"{file}: expected only [[accepted]] tables, found {unknown[0]}")

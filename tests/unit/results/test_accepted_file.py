@@ -5,6 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from commits import commit_all
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.nightly.accepting import chosen_failures
@@ -19,6 +20,33 @@ def test_two_branches_write_the_same_file_only_with_the_same_content(tmp_path: P
         add_accepted(tmp_path / str(branch) / NAME, [one])
     written = {(file.name, file.read_text()) for file in tmp_path.rglob("*.toml")}
     assert len(written) == len(dict(written)) == 3
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({"README.md": "nothing"}, FOLDER),
+        ({f"infra/{NAME}": "# Ours.\r\n"}, NAME),
+        ({".github/CODEOWNERS": f"/infra/{NAME} @platform"}, NAME),
+        ({"accept.sh": f"git add {NAME} || git add nomad-accepted*"}, NAME),
+        ({f"infra/{NAME}": "", f"infra/{FOLDER}/a.toml": ""}, FOLDER),
+        ({f"infra/{NAME}": "", "accept.sh": f"git add {FOLDER}"}, FOLDER),
+        ({"CODEOWNERS": f"{NAME} @platform\n{FOLDER}/ @platform"}, FOLDER),
+    ],
+)
+def test_a_repository_that_knows_only_the_file_gets_the_file(
+    tmp_path: Path, files: dict[str, str], expected: str
+) -> None:
+    for name, text in {"infra/pytest.ini": "", **files}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(text.encode())
+    commit_all(tmp_path)
+    file, other = tmp_path / "infra" / NAME, replace(ENTRY, values=("other",))
+    for entries, new in (([ENTRY], [ENTRY]), ([ENTRY, other], [other]), ([other], [])):
+        assert add_accepted(file, entries) == new
+    assert {str(one.file).removeprefix(f"{file.parent}/").split("/")[0] for one in read_accepted(file)} == {expected}
+    if "\r" in files.get(f"infra/{NAME}", ""):
+        assert file.read_bytes().startswith(b"# Ours.\r\n\r\n[[accepted]]\r\n")
 
 
 def test_an_edited_file_is_not_overwritten(tmp_path: Path) -> None:
