@@ -132,7 +132,8 @@ class Places:
     def without_settings(cls, request: Request) -> Places:
         """Return the places for a night whose settings cannot be read."""
         named = request.settings.get("artifacts") or os.environ.get(f"{ENV_PREFIX}ARTIFACTS")
-        return cls.within(Path(str(named)).expanduser() if named else Settings().artifacts)
+        places = cls.within(Path(str(named)).expanduser() if named else Settings().artifacts)
+        return places if request.base is None else places.for_review()
 
     def options(self) -> list[str]:
         """Return the options with which a session uses these places."""

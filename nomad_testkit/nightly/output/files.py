@@ -30,18 +30,27 @@ def begin_outputs(night: Night, screen: Screen) -> None:
     if shared := night.first.places.shared:
         _set_night_aside(shared)
     clear_verdict(night.first)
-    screen.begin_log(night.first.places.log)
+    screen.begin_log(*(places.log for places in night.first.places.with_shared))
 
 
 def _set_night_aside(places: Places) -> None:
     """Make room for the copy of a review's verdict, and keep that of a night."""
-    files = [file for file in (places.facts, places.report, places.junit) if file.resolve() not in places.inputs]
-    own = places.for_review().facts
-    with suppress(OSError):  # there is no verdict
-        if places.facts.read_bytes() != (own.read_bytes() if own.exists() else None):
-            for file in filter(Path.is_file, files):
-                file.replace(_aside(file))
-    _delete(files)
+    own = places.for_review()
+    for of_review, file, *with_it in (
+        (own.facts, places.facts, places.report, places.junit),
+        (own.log, places.log),
+        (own.packer_log, places.packer_log),
+    ):
+        files = [one for one in (file, *with_it) if one.resolve() not in places.inputs]
+        with suppress(OSError):  # there is none
+            if not _is_copy(file, of_review):
+                for one in filter(Path.is_file, files):
+                    one.replace(_aside(one))
+        _delete(files)
+
+
+def _is_copy(file: Path, original: Path) -> bool:
+    return file.read_bytes() == (original.read_bytes() if original.exists() else None)
 
 
 def _aside(file: Path) -> Path:
@@ -56,7 +65,7 @@ def clear_verdict(example: ExampleRun) -> None:
     _delete(file for file in files if file not in inputs)
     _delete(file for name in ("report.html", "junit.xml") for file in places.of_rows.glob(f"*/{name}"))
     _delete(places.of_base / name for name in ("report.html", "junit.xml", "night.json", LOG))
-    _delete(map(_aside, (places.facts, places.report, places.junit)))
+    _delete(map(_aside, (places.facts, places.report, places.junit, places.log, places.packer_log)))
     forget_substitutions(places.folder)
     if inputs:
         raise UsageError(f"{inputs[0]} is an input of the night, and also one of its outputs; use a copy of it")
@@ -90,4 +99,5 @@ def write_outputs(night: Night, progress: Progress) -> None:
 def _write_packer_log(summary: Summary) -> None:
     for step in summary.night.failed_steps:
         if isinstance(step.error, PackerError) and step.error.log:
-            write_artifact(summary.first.run.places.packer_log, redact(step.error.log) + "\n")
+            for places in summary.first.run.places.with_shared:
+                write_artifact(places.packer_log, redact(step.error.log) + "\n")

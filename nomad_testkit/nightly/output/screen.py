@@ -33,17 +33,18 @@ class Screen:
     def __init__(self, terminal: Progress, *, verbose: bool) -> None:
         self._terminal, self._verbose = terminal, verbose
         self._began = time.monotonic()
-        self._log: Path | None = None
+        self._logs: list[Path] = []
         self._before_log: list[str] = []
         self._failed: set[tuple[str, str, Reason]] = set()
 
-    def begin_log(self, file: Path) -> None:
-        """Write all lines to a file too. If that fails, the terminal gets all."""
-        try:
-            write_artifact(file, "".join(f"{redact(text)}\n" for text in self._before_log))
-            self._log = file.absolute()  # a build changes the working directory
-        except OSError as error:
-            self._lose_log(file, error)
+    def begin_log(self, *files: Path) -> None:
+        """Write all lines to these files too. If that fails, the terminal gets all."""
+        for file in files:
+            try:
+                write_artifact(file, "".join(f"{redact(text)}\n" for text in self._before_log))
+                self._logs.append(file.absolute())  # a build changes the working directory
+            except OSError as error:
+                self._lose_log(file, error)
 
     def say(self, line: str) -> None:
         """Show a line."""
@@ -78,17 +79,18 @@ class Screen:
         self._write(text)
 
     def _write(self, text: str) -> None:
-        if self._log is None:
+        if not self._logs:
             self._before_log.append(text)
-            return
-        try:
-            with self._log.open("a", encoding="utf-8", errors="replace") as log:
-                log.write(f"{redact(text)}\n")
-        except OSError as error:
-            self._lose_log(self._log, error)
+        for file in tuple(self._logs):
+            try:
+                with file.open("a", encoding="utf-8", errors="replace") as log:
+                    log.write(f"{redact(text)}\n")
+            except OSError as error:
+                self._logs.remove(file)
+                self._lose_log(file, error)
 
     def _lose_log(self, file: Path, error: OSError) -> None:
-        self._log, self._verbose = None, True
+        self._verbose = True
         self._terminal(f"warning: {file} cannot be written: {error.strerror}")
 
 

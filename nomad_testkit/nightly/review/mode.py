@@ -18,6 +18,7 @@ from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.base_night import run_base_night
 from nomad_testkit.nightly.review.inputs import Change
 from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
+from nomad_testkit.nightly.review.mistyped import is_mistyped, refuse_unusable
 from nomad_testkit.nightly.review.reach import TEMPLATE
 from nomad_testkit.nightly.review.remembering import is_of_working_tree, version_of
 from nomad_testkit.nightly.review.reverts import RedNight, only_undoes, red_night_before
@@ -34,7 +35,6 @@ from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.verdict import judge
 from nomad_testkit.scenarios.rollout.next_hosts import NEXT_HOST
-from nomad_testkit.settings import STARTS, Settings
 
 
 class ReviewMode(Mode):
@@ -46,20 +46,21 @@ class ReviewMode(Mode):
     _red: RedNight | None = None
 
     def begin(self) -> Project:
-        """Refuse a wrong command before anything is changed."""
-        self.night.may_write = False
-        project = self.night.first.read_project()
-        _refuse_another_start(project.settings)
+        """Take over the files of the last verdict, unless the command is mistyped."""
+        night = self.night
+        night.may_write = False
         self._base = merge_base(Path.cwd(), self.request.base or "")
+        try:
+            project = night.first.read_project()
+            refuse_unusable(project)
+        except TestkitError:
+            # A pipeline's fresh checkout gets a report in either case.
+            if not night.first.places.artifacts.exists() or not is_mistyped(self.request, self._base):
+                begin_outputs(night, self.screen)
+            raise
         self._take_turn(project.settings)
-        # A pipeline's fresh checkout still gets the report of a refused configuration.
-        self.night.may_write = not project.places.artifacts.exists()
+        begin_outputs(night, self.screen)
         return project
-
-    def check(self, example: ExampleRun) -> None:
-        """Take over the files of the last verdict, now that there will be another."""
-        if example is self.night.first:
-            begin_outputs(self.night, self.screen)
 
     def read_inputs(self) -> Mapping[str, str]:
         """Test only the examples that have changed, and build only if the template's inputs are new."""
@@ -217,12 +218,6 @@ def _configuration_in(top: Path, inputs: Inputs) -> Path | None:
         return None
     inputs.write(folder)
     return folder
-
-
-def _refuse_another_start(settings: Settings) -> None:
-    for name, source in settings.sources.items():
-        if name.partition(" ")[0] in STARTS:
-            raise UsageError(f"{source}: a review starts from its base; leave it out, or choose another with --base")
 
 
 def _may_repeat_rollout(example: ExampleRun) -> bool:

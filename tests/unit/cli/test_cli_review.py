@@ -1,6 +1,7 @@
 # mypy: allow-untyped-defs, allow-untyped-calls
 """Reviews in a real repository, with made-up builds and sessions that behave as the files of their directory say."""
 
+import json
 import shutil
 from contextlib import chdir
 from dataclasses import replace
@@ -348,7 +349,28 @@ def test_a_review_keeps_the_nights_files_and_a_refused_one_changes_nothing(night
     for name in ("night.json", "junit.xml", "report.html"):
         assert (b"node_class" in after[name], b"node_class" in after[f"review/{name}"]) == (True, True)
         after[name] = after[name.replace(".", "-before-review.")]
+    assert after["pytest.log"] == after["review/pytest.log"]
+    after["pytest.log"] = after["pytest-before-review.log"]
     assert before.items() <= after.items()
+
+
+@pytest.mark.parametrize(
+    ("files", "options"),
+    [
+        ({"infra/needed.tf": 'variable "needed" {}'}, []),
+        ({"pytest.ini": f"{INI}nomad_clients = many\n"}, ["--servers=1"]),
+        ({"nomad-accepted/a.toml": "["}, []),
+        ({"other/main.tf": None}, ["--infrastructure=other"]),
+    ],
+    ids=["a required variable", "a setting", "an acceptance", "a directory that the command names"],
+)
+def test_a_fault_of_the_branch_replaces_the_last_verdict(nights, files, options):
+    on_main({"other/main.tf": MAIN})
+    review({"NOTES.md": ""})
+    review(files, *options, exits=2)
+    after = artifacts()
+    assert (json.loads(after["night.json"])["passed"], b"<failure" in after["junit.xml"]) == (False, True)
+    assert after["review/night.json"] == after["night.json"]
 
 
 @pytest.mark.extensive
