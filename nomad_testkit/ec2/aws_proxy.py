@@ -35,6 +35,7 @@ log = logging.getLogger(__name__)
 
 _VARIABLES = ("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy")
 _HTTP = 80
+_DEBIANS_AUTHORITIES = "/etc/ssl/certs/ca-certificates.crt"
 _METADATA = tuple(map(ipaddress.ip_network, ("169.254.169.254", "169.254.170.0/24", "fd00:ec2::/32")))
 """Where a machine on AWS gets real credentials: the metadata service, and those of ECS and EKS."""
 _REGION = r"[a-z]+(-[a-z]+)+-[0-9]+"
@@ -77,7 +78,7 @@ def aws_proxy(
     password = secrets.token_hex(16)
     remember(password)
     facts = {"api": api, "http_port": http_port, "environ": dict(environ), "login": f"aws:{password}"}
-    trust = {"AWS_CA_BUNDLE": str(_with_usual_authorities(bundle, environ))} if bundle else {}
+    trust = _trust(bundle, environ) if bundle else {}
     with _Server(("127.0.0.1", 0), type("_Handler", (_Proxy,), facts)) as server:
         threading.Thread(target=server.serve_forever, args=(0.05,), name="AWS proxy", daemon=True).start()
         try:
@@ -92,16 +93,24 @@ def aws_proxy(
             server.shutdown()
 
 
-def _with_usual_authorities(bundle: Path, environ: Mapping[str, str]) -> Path:
-    """Write a bundle beside this one that also has the user's authorities, and return its path.
+def _trust(bundle: Path, environ: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables by which programs trust the API, besides what they trusted before.
 
-    AWS's SDKs trust nothing but their bundle, and are also the clients of other services, such as MinIO.
+    AWS's SDKs trust nothing but their bundle, and are also the clients of other services, such as MinIO. Plain HTTP
+    clients ignore that bundle, and request AWS's names too, as Packer does to learn this machine's address.
     """
+    usual = environ.get("SSL_CERT_FILE") or ssl.get_default_verify_paths().cafile or _DEBIANS_AUTHORITIES
+    return {
+        "AWS_CA_BUNDLE": str(_with_authorities(bundle, environ.get("AWS_CA_BUNDLE") or usual)),
+        "SSL_CERT_FILE": str(_with_authorities(bundle, usual)),
+    }
+
+
+def _with_authorities(bundle: Path, others: str) -> Path:
+    """Write a bundle beside this one that also has the authorities of another file, and return its path."""
     text = bundle.read_text()
-    system = ssl.get_default_verify_paths().cafile or "/etc/ssl/certs/ca-certificates.crt"
     with contextlib.suppress(OSError):
-        usual = Path(environ.get("AWS_CA_BUNDLE") or environ.get("SSL_CERT_FILE") or system).expanduser()
-        text += "\n" + usual.read_text(errors="ignore")
+        text += "\n" + Path(others).expanduser().read_text(errors="ignore")
     # Processes with other authorities may use the same cloud.
     path = bundle.with_stem(f"{bundle.stem}-{hashlib.sha256(text.encode()).hexdigest()[:12]}")
     replace_private(path, text)

@@ -180,6 +180,9 @@ def test_the_users_exceptions_still_apply(no_proxy: str, host: str, direct: bool
 def test_programs_get_the_users_authorities_and_none_of_their_exceptions(bundle: Path, tmp_path: Path) -> None:
     (tmp_path / "company.pem").write_text("the company's")
     environ = {"AWS_CA_BUNDLE": str(tmp_path / "company.pem"), "NO_PROXY": "*"}
+    (tmp_path / "usual.pem").write_text("the usual ones")
+    environ["SSL_CERT_FILE"] = str(tmp_path / "usual.pem")
     with aws_proxy(("127.0.0.1", 1), bundle, environ) as variables:
         assert Path(variables["AWS_CA_BUNDLE"]).read_text() == f"{bundle.read_text()}\nthe company's"
+        assert Path(variables["SSL_CERT_FILE"]).read_text() == f"{bundle.read_text()}\nthe usual ones"
         assert variables["NO_PROXY"] == variables["no_proxy"] == "localhost,127.0.0.1,127.0.0.0/8,::1"

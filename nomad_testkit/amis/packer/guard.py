@@ -28,21 +28,25 @@ WITHHELD = {
     **{key: f"{one}s" for one in ("tag", "run_tag", "snapshot_tag") for key in (one, f"{one}s")},
 }
 """The settings that a build leaves out, and the consent that keeps each."""
-_SAFE = re.compile(
-    r"""type|name|region|max_retries|aws_polling|decode_authorization_messages|insecure_skip_tls_verify
-    |skip_(metadata_api_check|(credential|region|profile)_validation|create_ami|ami_run_tags)
-    |ami_(description|virtualization_type|block_device_mappings)|(ena|sriov|imds)_support|deprecate_at
-    |encrypt_boot|kms_key_id|region_kms_key_ids|snapshot_copy_duration_minutes
-    |source_ami(_filter)?|instance_type|iam_instance_profile|user_data(_file)?|metadata_options|shutdown_behavior
-    |launch_block_device_mappings|no_ephemeral|ebs_optimized|run_volume_tags?|disable_stop_instance
-    |enable_(nitro_enclave|t2_unlimited|unlimited_credits)|capacity_reservation_(preference|id|group_arn)
-    |license_specifications|placement|tenancy|availability_zone|associate_public_ip_address
-    |(vpc|subnet|security_group)_(id|filter)|security_group_ids|temporary_security_group_source_(cidrs|public_ip)
-    |spot_(allocation_strategy|instance_types|price_auto_product|tags?)|fleet_tags?|block_duration_minutes
-    |communicator|pause_before_(connecting|ssm)|session_manager_port|windows_password_timeout
-    |temporary_key_pair_(name|type|bits)|(ssh|winrm)_(?!host$|remote_tunnels$)\w+""",
-    re.VERBOSE,
+SAFE = frozenset(
+    """type name region max_retries aws_polling decode_authorization_messages insecure_skip_tls_verify
+    skip_metadata_api_check skip_credential_validation skip_region_validation skip_profile_validation skip_create_ami
+    skip_ami_run_tags ami_description ami_virtualization_type ami_block_device_mappings ena_support sriov_support
+    imds_support deprecate_at encrypt_boot kms_key_id region_kms_key_ids snapshot_copy_duration_minutes
+    source_ami source_ami_filter instance_type iam_instance_profile user_data user_data_file metadata_options
+    shutdown_behavior launch_block_device_mappings no_ephemeral ebs_optimized run_volume_tag run_volume_tags
+    disable_stop_instance enable_nitro_enclave enable_t2_unlimited enable_unlimited_credits
+    capacity_reservation_preference capacity_reservation_id capacity_reservation_group_arn
+    license_specifications placement tenancy availability_zone associate_public_ip_address
+    vpc_id vpc_filter subnet_id subnet_filter security_group_id security_group_ids security_group_filter
+    temporary_security_group_source_cidrs temporary_security_group_source_public_ip
+    spot_allocation_strategy spot_instance_types spot_price_auto_product spot_tag spot_tags fleet_tag fleet_tags
+    block_duration_minutes communicator pause_before_connecting pause_before_ssm session_manager_port
+    windows_password_timeout temporary_key_pair_name temporary_key_pair_type temporary_key_pair_bits""".split()  # noqa: SIM905
 )
+"""tests/ami/test_safe_settings.py builds with each."""
+_OF_COMMUNICATOR = re.compile(r"(ssh|winrm)_\w+")
+"""These are safe too, unless they have a reason."""
 _ELSEWHERE = "may reach another account than the one that was checked"
 _CREDENTIALS = ("access_key", "secret_key", "token", "profile", "shared_credentials_file", "mfa_code")
 ACCESS = (*_CREDENTIALS, "assume_role", "vault_aws_engine", "custom_endpoint_ec2")
@@ -85,7 +89,8 @@ class Refusal:
 
 def is_outside(builder: str, key: str) -> bool:
     """Return whether a builder's setting needs consent. Another builder than amazon-ebs needs consent itself."""
-    return key in _REASONS or (builder == EBS and key not in WITHHELD and not _SAFE.fullmatch(key))
+    is_known = key in WITHHELD or key in SAFE or _OF_COMMUNICATOR.fullmatch(key)
+    return key in _REASONS or (builder == EBS and not is_known)
 
 
 def refusals(

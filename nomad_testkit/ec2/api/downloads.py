@@ -92,14 +92,14 @@ class PublicDownloads:
             code = "AccessDenied" if status is HTTPStatus.FORBIDDEN else "BadGateway"
             return ApiError("s3", status, code, f"{EXPLANATION}{text}").respond(environ, start_response)
 
+        if download.name == CHECK_IP and host is None:
+            # Terraform and Packer open security groups to the answer, and hosts see this machine at this address.
+            return Response(f"{address}\n")(environ, start_response)
         if not self._hardware.egress:
             return refuse(HTTPStatus.FORBIDDEN, f"egress is off: {NO_EGRESS}")
         # A gateway endpoint leads to S3 without such a route.
         if not download.bucket and address in self._closed():
             return refuse(HTTPStatus.FORBIDDEN, "the subnet of this host has no route to the internet")
-        if download.name == CHECK_IP and host is None:
-            # Terraform and Packer open security groups to the answer, and hosts see this machine at this address.
-            return Response(f"{address}\n")(environ, start_response)
         try:
             return _fetch(download, start_response, secure=environ["wsgi.url_scheme"] == "https")
         except (OSError, ValueError, http.client.HTTPException) as error:

@@ -36,7 +36,12 @@ class CloudFleet(Fleet):
             }
             reservation = self.ec2_backend.launch(asked, count, spec.tag_specifications, fleet_id=self.id)
             for instance in reservation.instances:
-                yield SimpleNamespace(id=None, instance=instance, launch_spec=spec)
+                request_id = None
+                if market:  # Packer tags the request
+                    request = FulfilledSpotRequest(instance, {})
+                    self.ec2_backend.spot_instance_requests[request.id] = request
+                    request_id = request.id
+                yield SimpleNamespace(id=request_id, instance=instance, launch_spec=spec)
         self.fulfilled_capacity += added
 
 
@@ -64,7 +69,7 @@ class CloudSpotRequest(SpotInstanceRequest):
 
 
 class FulfilledSpotRequest(SpotInstanceRequest):
-    """The request that AWS creates for a Spot Instance of RunInstances."""
+    """The request that AWS creates for a Spot Instance of RunInstances or of a fleet."""
 
     def __init__(self, instance: Any, options: Mapping[str, Any]) -> None:
         self.instance = instance

@@ -140,3 +140,7 @@ def test_without_egress_the_answer_names_the_setting(lab: Lab) -> None:
     status, text = send(lab, "GET", "/a", ("Host", CLI))
     assert status == 403
     assert f"{CLI} is outside this cloud, and egress is off: {NO_EGRESS}" in text
+
+
+def test_this_machine_learns_its_address_without_egress(lab: Lab) -> None:
+    assert send(lab, "GET", "/", ("Host", "checkip.amazonaws.com")) == (200, "127.0.0.1\n")
