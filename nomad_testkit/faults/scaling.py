@@ -13,7 +13,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG
 from nomad_testkit.errors import DeployError, WaitTimeout
 from nomad_testkit.faults.repairs import UndoOrder, undoes
-from nomad_testkit.targets.aws.errors import probe_aws, retry_transient, unless_missing
+from nomad_testkit.targets.aws.errors import as_probe, code_of, probe_aws, retry_transient, unless_missing
 from nomad_testkit.targets.aws.scaling_groups import find_scaling_group, scaling_groups
 from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -60,10 +60,16 @@ def update(cluster: Cluster, name: str, **settings: Any) -> None:
 
 
 def scale_in(cluster: Cluster, instance_id: str) -> None:
-    """Terminate a member of a group without a replacement (TerminateInstanceInAutoScalingGroup)."""
-    as_target(cluster.target).client("autoscaling").terminate_instance_in_auto_scaling_group(
-        InstanceId=instance_id, ShouldDecrementDesiredCapacity=True
-    )
+    """Terminate a member of a group without a replacement (TerminateInstanceInAutoScalingGroup). Raises AWS_ERRORS.
+
+    AWS refuses that until the member is launched. No other error is retried: a second call would lower the desired
+    capacity again.
+    """
+    call = as_target(cluster.target).client("autoscaling").terminate_instance_in_auto_scaling_group
+    terminate = partial(call, InstanceId=instance_id, ShouldDecrementDesiredCapacity=True)
+    deadline = Deadline.after(TERMINATION_SECONDS)
+    probe = as_probe(terminate, deadline, lambda error: code_of(error) == "ScalingActivityInProgress")
+    wait_until(f"the launch of {instance_id}", probe, deadline=deadline, interval=_INTERVAL)
 
 
 def await_termination(cluster: Cluster, name: str, ids: Collection[str]) -> None:

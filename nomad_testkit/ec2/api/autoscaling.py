@@ -427,6 +427,8 @@ class CloudAutoScalingBackend(ScheduledActions):
 
     def terminate_instance(self, instance_id: str, should_decrement: bool) -> ScalingActivity:
         group, state = self._member(instance_id)
+        if state.lifecycle_state == "Pending":
+            raise AutoscalingClientError(*Refusal.STILL_LAUNCHING.error(activity=f"of launching {instance_id}"))
         group.terminate([state], USER_REQUEST)
         activity = self.activities[-1]
         group.set_desired_capacity((group.desired_capacity or 0) - bool(should_decrement))

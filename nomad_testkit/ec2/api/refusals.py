@@ -110,6 +110,12 @@ class Refusal(Enum):
         "Desired capacity must be greater than or equal to min size",
         f"{_GITHUB}/buildkite/terraform-buildkite-elastic-ci-stack-for-aws/issues/139",
     )
+    STILL_LAUNCHING = (
+        "the termination of a group's member that is still launching, by Auto Scaling's API",
+        "ScalingActivityInProgress",
+        "Activity {activity} is in progress.",
+        f"{_GITHUB}/LeanerCloud/AutoSpotting/issues/354",
+    )
     HEARTBEAT = (
         "a lifecycle hook with a heartbeat outside 30 to 7200 seconds",
         "ValidationError",

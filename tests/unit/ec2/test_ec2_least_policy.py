@@ -94,7 +94,7 @@ def deployed(lab: Lab, policy: str, folder: Path) -> Iterator[tuple[Target, Jour
             yield target, journal
 
 
-def inject_faults(target: Target) -> None:
+def inject_faults(lab: Lab, target: Target) -> None:
     """Make the calls of faults and operations."""
     ec2, autoscaling = target.client("ec2"), target.client("autoscaling")
     ids = [one.instance_id for one in instances(target.client, RUN)][:1]
@@ -105,6 +105,7 @@ def inject_faults(target: Target) -> None:
     autoscaling.set_instance_protection(**group, InstanceIds=ids, ProtectedFromScaleIn=True)
     autoscaling.resume_processes(**group)
     autoscaling.update_auto_scaling_group(**group, MinSize=0)
+    lab.api.running(ids[0])
     autoscaling.terminate_instance_in_auto_scaling_group(InstanceId=ids[0], ShouldDecrementDesiredCapacity=True)
 
 
@@ -129,7 +130,7 @@ def test_a_whole_run_needs_exactly_this_policy(lab: Lab, requests: list[AccessRe
         target.console(instances(target.client, RUN)[0])
         list(group_activities(target.client, RUN))
         assert missing_rules(target.client, RUN, ROLES) == []
-        inject_faults(target)
+        inject_faults(lab, target)
         image = instance_plan(
             run_id=RUN,
             network=target.network(),

@@ -54,6 +54,15 @@ class Account:
     def update(self, **request: Any) -> None:
         self.scaling.update_auto_scaling_group(AutoScalingGroupName=self.group(), **request)
 
+    def scale_in(self, *, is_launched: bool) -> None:
+        (group,) = self.scaling.describe_auto_scaling_groups(AutoScalingGroupNames=[self.group(DesiredCapacity=1)])[
+            "AutoScalingGroups"
+        ]
+        member = group["Instances"][0]["InstanceId"]
+        if is_launched:
+            self.lab.api.running(member)
+        self.scaling.terminate_instance_in_auto_scaling_group(InstanceId=member, ShouldDecrementDesiredCapacity=True)
+
     def spot(self, **launch: Any) -> None:
         self.ec2.request_spot_instances(LaunchSpecification={**USUAL, **launch})
 
@@ -100,6 +109,7 @@ CASES: list[tuple[Refusal, Callable[[Account, Any], object], tuple[Any, Any]]] =
     (Refusal.ARCHITECTURE, lambda a, kind: a.lab.run(InstanceType=kind), TYPES),
     (Refusal.ARCHITECTURE, lambda a, kind: a.spot(InstanceType=kind), TYPES),
     (Refusal.ARCHITECTURE, lambda a, kind: a.fleet(InstanceType=kind), TYPES),
+    (Refusal.STILL_LAUNCHING, lambda a, is_launched: a.scale_in(is_launched=is_launched), (False, True)),
     (Refusal.BOOT_MODE, lambda a, kind: a.lab.run(ImageId=UEFI, InstanceType=kind), OLD_TYPE),
     (
         Refusal.INTERFACE_AND_GROUPS,

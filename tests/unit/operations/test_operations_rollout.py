@@ -73,6 +73,13 @@ class Scene:
         self.steps: list[tuple[str, int]] = []
         """The group and the number of new hosts of each step."""
         self.failures: dict[int, BaseException] = {}
+        lab.autoscaling.meta.events.register("after-call.*.TerminateInstanceInAutoScalingGroup", self._end_launches)
+
+    def _end_launches(self, parsed: dict[str, Any], **_: object) -> None:
+        """Members are launching until the group has refused to terminate one."""
+        if "Error" in parsed:
+            for member in self.lab.autoscaling.describe_auto_scaling_instances()["AutoScalingInstances"]:
+                self.lab.api.running(member["InstanceId"])
 
     def group(self, name: str, size: int, where: dict[str, Any] | None = None, **source: Any) -> None:
         tags = [{"Key": key, "Value": value} for key, value in ((RUN_TAG, RUN), (GROUP_TAG, name))]
