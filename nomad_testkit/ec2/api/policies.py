@@ -203,7 +203,7 @@ def meets_condition(operator: str, key: str, wanted: list[Any], context: Mapping
     if compare is None:
         return False  # a statement with an unknown operator has no effect
     if values is None:
-        return optional or negated or qualifier == "ForAllValues"
+        return optional or qualifier == "ForAllValues" or (negated and qualifier != "ForAnyValue")
 
     def holds(value: str) -> bool:
         return any(_compared(compare, one, value) for one in expected) is not negated

@@ -96,6 +96,7 @@ def test_a_call_without_a_resource_needs_permission_for_all() -> None:
         ("ForAllValues:StringEquals", "none", ["run"], True),
         ("ForAnyValue:StringEquals", "aws:TagKeys", ["run"], True),
         ("ForAnyValue:StringEquals", "none", ["run"], False),
+        ("ForAnyValue:StringNotEquals", "none", ["run"], False),
         ("ArnLike", "ec2:LaunchTemplate", "arn:aws:ec2:*:*:launch-template/*", True),
         ("ArnLike", "ec2:LaunchTemplate", "arn:aws:ec2:*", False),
         ("ArnNotLike", "ec2:LaunchTemplate", "arn:aws:ec2:*:*:launch-template/*", False),
