@@ -417,7 +417,9 @@ class Workspace:
         With `top`, as for `take_back_forgotten`, also list those that a plan has dropped.
         """
         try:
-            state = json.loads((self.directory / STATE).read_text())
+            # The program creates the file empty, for its lock, and empties it again before each write.
+            text = (self.directory / STATE).read_text() or (self.directory / f"{STATE}.backup").read_text()
+            state = json.loads(text)
             dropped = forgotten_in(forgotten_files(top) if top else [])
             resources = [*state["resources"], *(entry["resource"] for entry in dropped)]
         except FileNotFoundError:

@@ -319,6 +319,11 @@ def test_written_files_stay_in_the_run_and_environments_are_not_copied(given: Pr
     ]
     (directory / "terraform.tfstate").write_text(json.dumps({"resources": resources}))
     assert given.workspace.elsewhere() == ["local_file.away"]
+    backup = (directory / "terraform.tfstate").rename(directory / "terraform.tfstate.backup")
+    (directory / "terraform.tfstate").touch()  # as after a kill
+    assert given.workspace.elsewhere() == ["local_file.away"]
+    backup.unlink()
+    assert given.workspace.elsewhere() == []
 
 
 @pytest.mark.parametrize("target", ["embedded", "aws"])
