@@ -67,10 +67,11 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     if not project.has_template and "ami" not in suites and chooses_its_images(example, settings):
         recipes = {}
     topology = mark_for(example) if example.security.lacking else "encrypted"
+    may_boot = settings.target == EmbeddedTarget.name and not settings.forbids_boot
     fits = {
         **{name: name == topology for name in TOPOLOGIES},
         "ami": bool(recipes or given),
-        "boot": settings.target == EmbeddedTarget.name and (settings.boot or accelerator.has_kvm()),
+        "boot": may_boot and (settings.boot or accelerator.has_kvm()),
         OWN_TESTS: bool(own),
     }
     fitting = [suite.name for suite in SUITES if suite.is_nightly and fits.get(suite.name, True)]

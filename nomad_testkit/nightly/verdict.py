@@ -19,7 +19,7 @@ from nomad_testkit.results.acceptances import accepting, utc_today
 from nomad_testkit.results.result import FAILED, NOT_JUDGED, STEP, TEST, Result
 from nomad_testkit.results.values import digest
 from nomad_testkit.results.verdict import Verdict, judge
-from nomad_testkit.scenarios.boot import NO_KVM
+from nomad_testkit.scenarios.boot import NO_KVM, TURNED_OFF
 from nomad_testkit.substitutions import unused_image
 
 
@@ -37,7 +37,8 @@ def judge_example(example: ExampleRun) -> Verdict:
     results = jobs.with_causes(results, lambda one: bool(accepting(one, example.acceptances, utc_today())))
     if "boot" not in plan.whole and plan.example is not None:
         booted = [one for one in earlier if one.kind == TEST and one.subject.startswith(f"{BOOT.name}::")]
-        results += [replace(one, outcome=NOT_JUDGED, cause=NO_KVM, excuse=NO_KVM) for one in booted]
+        why = TURNED_OFF if example.planned[0].settings.forbids_boot else NO_KVM
+        results += [replace(one, outcome=NOT_JUDGED, cause=why, excuse=why) for one in booted]
     if start.origin == "base":
         # One acceptance covers all that only says again that the base cannot be deployed.
         gaps = tuple(one.id for one in start.gaps)

@@ -411,7 +411,10 @@ class Settings:
         False, read.switch, None, "accept every regression, with a warning; prefer `nomad-testkit accept`"
     )
     boot: bool = setting_field(
-        False, read.switch, None, "let a night boot the AMI's kernel also without KVM, on an emulated processor"
+        False,
+        read.switch,
+        None,
+        "whether a night boots the AMI's kernel; unless this is set to true or false, only where KVM works",
     )
     job_pre_script: Path | None = setting_field(
         None, read.file, "FILE", "script that runs once before a cluster's jobs, with the variables of `env`"
@@ -537,6 +540,11 @@ class Settings:
     def source(self, name: str) -> str:
         """Return the source of a value; a variable of the example is named like ``var num_clients``."""
         return self.sources.get(name, "default")
+
+    @property
+    def forbids_boot(self) -> bool:
+        """Whether the user has turned the suite `boot` off."""
+        return not self.boot and self.source("boot") != "default"
 
     @property
     def changes_examples(self) -> bool:

@@ -18,7 +18,7 @@ from nomad_testkit.nightly.session.launcher import Tested, Watch, run_session
 from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.results.acceptances import receipts_in
 from nomad_testkit.runs.substituted import store_substitutions
-from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED
+from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED, TURNED_OFF
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded import capacity
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -37,7 +37,7 @@ def run_suites(example: ExampleRun, screen: Screen) -> Tested:
     if "boot" in plan.suites and not request.suites and not project.settings.boot:
         options.append("--nomad-may-skip=boot")  # nobody asked for it, and the AMI may have no kernel
     if "boot" not in plan.suites and project.settings.target == EmbeddedTarget.name:
-        store_substitutions(places.folder, [_why_not_booted(request, plan)])
+        store_substitutions(places.folder, [_why_not_booted(request, plan, project.settings)])
     if not plan.given:
         options += ami_options("ami", example.candidate.amis)
     if not (start.origin == "given" or request.suites):  # nobody asked for it, and a single server cannot be rolled
@@ -102,10 +102,10 @@ def trial_options(request: Request, plan: Plan, *without: str) -> list[str]:
     return [*plan_options(plan), *may_skip, *replace(request, settings=settings).session_options()]
 
 
-def _why_not_booted(request: Request, plan: Plan) -> str:
+def _why_not_booted(request: Request, plan: Plan, settings: Settings) -> str:
     if request.suites or plan.example is None:
         return f"{NOT_BOOTED}: the suite boot has not run"
-    return f"{NOT_BOOTED}: {NO_KVM}"
+    return f"{NOT_BOOTED}: {TURNED_OFF if settings.forbids_boot else NO_KVM}"
 
 
 def record_start(example: ExampleRun, start: Revision, file: Path, screen: Screen) -> Tested:

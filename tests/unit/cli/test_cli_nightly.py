@@ -159,7 +159,12 @@ def test_the_suites_fit_the_example(ini: str, marks: str, nights: Nights) -> Non
 
 @pytest.mark.parametrize(
     ("has_kvm", "options", "boots", "may_skip"),
-    [(True, (), True, True), (False, (), False, False), (False, ("--boot",), True, False)],
+    [
+        (True, (), True, True),
+        (False, (), False, False),
+        (False, ("--boot",), True, False),
+        (True, ("--", "-o", "nomad_boot=false"), False, False),
+    ],
 )
 def test_a_night_boots_the_kernel_or_says_that_it_has_not(
     nights: Nights,
