@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import platform
+
 from nomad_testkit.errors import ExampleError, SettingsError
 from nomad_testkit.examples.example import Example
+from nomad_testkit.modules.bundle import examples_dir
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.settings import Settings
 
@@ -25,4 +28,12 @@ def chosen_example(settings: Settings, default: str) -> Example:
         if settings.example is None:
             raise
         raise SettingsError(f"{settings.source('example')}: {error}") from error
-    return example.with_settings(settings)
+    return _for_this_machine(example, settings).with_settings(settings)
+
+
+def _for_this_machine(example: Example, settings: Settings) -> Example:
+    """On ARM, give a bundled example instance types that can launch the AMIs which are built there."""
+    if settings.target != "embedded" or platform.machine() != "aarch64" or example.folder.parent != examples_dir():
+        return example
+    names = [name for name, declared in example.declarations.items() if declared.type == "instance-type"]
+    return example.replace(**{name: example.variables[name].replace("t3.", "t4g.") for name in names})

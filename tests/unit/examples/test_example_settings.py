@@ -123,3 +123,15 @@ def test_one_variable_by_two_settings_is_refused() -> None:
         Example.load(COLOCATED).with_settings(settings)
     same = given("num_servers=3", servers="3")
     assert Example.load(COLOCATED).with_settings(same).variables["num_servers"] == 3
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"), [({}, "t4g.small"), ({"target": "aws"}, "t3.small"), ({"example": "own"}, "t3.small")]
+)
+def test_on_arm_a_bundled_example_can_launch_what_is_built_there(
+    own: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, str], expected: str
+) -> None:
+    monkeypatch.setattr("platform.machine", lambda: "aarch64")
+    monkeypatch.chdir(own.parent)
+    assert chosen_example(given(**options), COLOCATED).variables["instance_type"] == expected
+    assert chosen_example(given("instance_type=m5.large"), COLOCATED).variables["instance_type"] == "m5.large"
