@@ -48,7 +48,8 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
 
     If FOLDER has Terraform or Packer files for AWS and --example is not given, the command writes a pytest.ini that
     points to them, values for their required variables, a workflow that runs `nomad-testkit nightly`, and one that runs
-    `nomad-testkit review` on pull or merge requests. It then lists the obstacles to the first night, with the lines to
+    `nomad-testkit review` on pull or merge requests. It waives Packer's key and the machine id if the template leaves
+    them in the AMI. It then lists the obstacles to the first night, with the lines to
     paste, and the errors of `packer validate` and of a `tofu plan` against the embedded EC2, if this machine can run
     them. Run it again to see those that remain, or to add a missing review. Obstacles do not change the exit code.
 
@@ -64,6 +65,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     from nomad_testkit.onboarding.scaffolding import adopt, scaffold
     from nomad_testkit.onboarding.source_settings import choose_sources
     from nomad_testkit.onboarding.value_settings import choose_values
+    from nomad_testkit.onboarding.waiver_settings import choose_waivers
     from nomad_testkit.onboarding.workflows import is_set_up
 
     source, root = click.get_current_context().get_parameter_source, folder.resolve()
@@ -72,11 +74,14 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     configured = None if chosen else _configured(folder, () if found else _INFRASTRUCTURE_KEYS)
     if configured:
         found = RepositorySettings.existing(root, configured)
+        _find_architecture(found)
     elif found:
         if found.example:
             _choose_workspace(found, root / found.example)
         choose_sources(found)
+        _find_architecture(found)
         choose_values(found)
+        choose_waivers(found)
     is_nightly = found is not None
     if found:
         keeps_its_ci = configured and source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder)
@@ -97,7 +102,6 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
             text.append(f"template: {found.template}")
         if found.jobs:
             text.append(f"jobs: {', '.join(found.jobs)}")
-        text += [f"note: {note}" for note in found.notes]
     if names and "requirements.txt" not in names:
         text += [f"requirements.txt is unchanged; it needs this line, not the bare name: {requirement.line}"]
     if names and requirement.warning:
@@ -106,6 +110,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
         facts["obstacles"] = [one.describe() for one in review.obstacles]
         facts |= {"validated": review.validated, "not_validated": review.unvalidated}
         text += _shown(review)
+    text += [f"note: {note}" for note in found.notes]
     command = f"cd {shlex.quote(str(folder))} && {command}" if folder != Path() else command
     text += [f"next: {command}"]
     answer(facts, "\n".join(text), as_json=as_json)
@@ -120,6 +125,14 @@ def _choose_workspace(found: RepositorySettings, folder: Path) -> None:
         if name := Workspaces.of(TerraformExample.of(folder)).clear_choice:
             found.lines += ["# The value of terraform.workspace; the state stays the night's own.", f"{KEY} = {name}"]
             found.notes.append(f"{KEY} is {name}, which seems to be a small environment")
+
+
+def _find_architecture(found: RepositorySettings) -> None:
+    from nomad_testkit.onboarding.repository.builds import ami_architecture
+
+    with suppress(TestkitError, OSError):  # it is listed as an obstacle
+        ini = found.read()[0] if found.lines else IniFiles.find(found.root)
+        found.architecture = ami_architecture(found.root, ini, ini.settings({}, os.environ))
 
 
 def _review(found: RepositorySettings, ci: str, *, is_nightly: bool) -> Review | None:
@@ -149,6 +162,8 @@ def _shown(review: Review) -> list[str]:
     lines = [*review.validated, *(f"not validated: {line}" for line in review.unvalidated)]
     if not obstacles and (review.unvalidated or not review.is_complete):
         return [*lines, "the other checks passed, but the night may still stop at what was not validated or checked"]
+    if not obstacles and review.has_placeholders:
+        return [*lines, "the checks passed, but placeholders are left, which the notes list"]
     if not obstacles:
         return [*lines, "found no obstacle to the night"]
     lines += ["", f"{counted(len(obstacles), 'obstacle')} to the night:", ""]

@@ -64,6 +64,14 @@ def _missing(found: RepositorySettings) -> Iterator[tuple[Missing, tuple[str, st
     example = chosen_example(settings, "") if settings.example else None
     if isinstance(example, TerraformExample):
         root = Module.read(example.folder, workspace=settings.workspace)
-        yield of_configuration(Values(example, root, settings, settings.target == "embedded"), found.root), None
+        yield (
+            of_configuration(
+                Values(example, root, settings, settings.target == "embedded"), found.root, found.architecture
+            ),
+            None,
+        )
         for lower in lower_roots(example, settings):
-            yield of_configuration(lower.values, found.root), ("nomad_remote_states", lower.names[0])
+            yield (
+                of_configuration(lower.values, found.root, found.architecture),
+                ("nomad_remote_states", lower.names[0]),
+            )

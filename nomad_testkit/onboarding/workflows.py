@@ -171,9 +171,9 @@ class _Writer:
         label = "-".join(re.findall("[a-z0-9]+", self._layout.directory.lower()))[-40:].lstrip("-")
         if self._layout.directory and (not label or label.partition("-")[0] in _RESERVED):
             label = f"in-{label or 'directory'}"
-        yield Fitting(self._layout, label, stage)
+        yield Fitting(self._layout, label, stage, self._found.architecture)
         for number in range(2, _MOST_NAMESAKES):
-            yield Fitting(self._layout, f"{label}-{number}".lstrip("-"), stage)
+            yield Fitting(self._layout, f"{label}-{number}".lstrip("-"), stage, self._found.architecture)
 
     def _free(self, places: Sequence[str], jobs: Sequence[str]) -> Fitting:
         """Return the first choice with which these files and jobs replace none of the repository's."""

@@ -30,6 +30,8 @@ class Fitting:
     label: str = ""
     """What keeps this project's files, jobs and caches apart from those of others."""
     stage: str = "test"
+    architecture: str = ""
+    """That of the AMIs, which the runner has to have too."""
 
     def named(self, name: str) -> str:
         """Return this project's name for one of the bundled jobs or files."""
@@ -39,6 +41,8 @@ class Fitting:
 
     def for_github(self, text: str) -> str:
         """Return a workflow of GitHub Actions."""
+        if self.architecture == "arm64":
+            text = text.replace("runs-on: ubuntu-24.04\n", "runs-on: ubuntu-24.04-arm\n")
         text = self._with_paths(text)
         text = re.sub(r"(?m)(?<=^name: ).*|(?<=^jobs:\n  )\w+|(?<=--workflow )\S+", lambda at: self.named(at[0]), text)
         text = self._with_keys(text, r"group: |key: |restore-keys: ")
@@ -59,6 +63,8 @@ class Fitting:
 
     def for_gitlab(self, text: str) -> str:
         """Return jobs of GitLab CI."""
+        if self.architecture == "arm64":
+            text = text.replace("saas-linux-small-amd64", "saas-linux-small-arm64")
         text = self._with_paths(text)
         text = re.sub(r"(?m)^nomad[\w-]*(?=:$)|(?<=extends: ).*", lambda name: self.named(name[0]), text)
         text = self._with_keys(text, r"key: |fallback_keys: \[")

@@ -15,7 +15,7 @@ from nomad_testkit.onboarding.obstacles.review import Remedy, Review
 
 _OURS = r"nomad-testkit (nightly|review)|nomad_testkit\.(setup|suite)"
 _SOURCES = {"nightly": ("schedule", "a schedule"), "review": ("merge_request_event", "a merge request")}
-_HOSTED_RUNNER = "saas-linux-small-amd64"
+_HOSTED_RUNNER = re.compile(r"saas-linux-small-\w+")
 
 
 def check_workflows(review: Review, layout: Layout) -> None:
@@ -126,9 +126,9 @@ def _check_rules(review: Review, existing: Existing) -> None:
 
 
 def _check_runner(review: Review, layout: Layout, workflows: Mapping[str, str]) -> None:
-    if layout.server not in ("", "gitlab.com") and any(_HOSTED_RUNNER in text for text in workflows.values()):
+    if layout.server not in ("", "gitlab.com") and (runner := _HOSTED_RUNNER.search("\n".join(workflows.values()))):
         review.note(
-            f"only GitLab.com has the runner {_HOSTED_RUNNER}; on {layout.server}, write your own runner's tag "
+            f"only GitLab.com has the runner {runner[0]}; on {layout.server}, write your own runner's tag "
             "into the jobs, or their pipelines never finish"
         )
 

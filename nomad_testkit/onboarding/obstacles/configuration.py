@@ -151,7 +151,7 @@ def _check_refused(review: Review, values: Values) -> None:
 
 
 def _check_variables(review: Review, values: Values) -> None:
-    add_missing(review, of_configuration(values, review.root))
+    add_missing(review, of_configuration(values, review.root, review.architecture))
     note_placeholders(review, values.example.folder, values.example.variables)
 
 

@@ -21,7 +21,7 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import WAIVERS
 
 _NO_AGENT = "ami-no-agent"
-_FOUND = {
+FOUND = {
     PACKER_KEY: "Packer's temporary SSH key stays authorized",
     MACHINE_ID: "all hosts get the same machine id",
     _NO_AGENT: "no provisioner installs Nomad or Consul",
@@ -63,7 +63,7 @@ def check_images(review: Review, builds: Sequence[tuple[ReadTemplate, Build]], s
         remedies.append(Remedy("add a provisioner that installs an agent"))
     waivers = waiver_lines(Defect(rule, "").finding() for rule in rules)
     remedies.append(review.setting(WAIVERS, *waivers, action="or, to waive these rules, {}"))
-    listed = "".join(f"\n- {rule}: {_FOUND[rule]}" for rule in rules)
+    listed = "".join(f"\n- {rule}: {FOUND[rule]}" for rule in rules)
     templates = " and of ".join(dict.fromkeys(review.path(template) for _, template in places))
     review.add("ami-suite", f"the AMI of {templates} will fail its tests, so no rollout will run:{listed}", *remedies)
 
@@ -75,12 +75,12 @@ def _predicted(review: Review, read: ReadTemplate, build: Build, settings: Setti
     texts = list(commands_of(read, build))
     commands = without_comments(texts)
     _check_egress(review, commands, settings, is_bundled="host_scripts" in read.outline.defaults)
-    rules = [] if _SEAL in commands else list(_left_behind(read, build, commands))
+    rules = list(left_behind(read, build))
     if None not in texts and _starts_plain(read, build, settings) and not _may_install_agent(read, build, commands):
         rules.append(_NO_AGENT)
     rules = [rule for rule in rules if not _is_waived(review, rule)]
     if rules and None in texts:
-        template, found = review.path(read.outline.argument), " and ".join(_FOUND[rule] for rule in rules)
+        template, found = review.path(read.outline.argument), " and ".join(FOUND[rule] for rule in rules)
         review.note(f"{template} runs a script that cannot be read; unless it cleans up, {found}, and the night fails")
         return []
     return rules
@@ -113,7 +113,11 @@ def _may_install_agent(read: ReadTemplate, build: Build, commands: str) -> bool:
     return _MAY_INSTALL.search("\n".join(texts)) is not None
 
 
-def _left_behind(read: ReadTemplate, build: Build, commands: str) -> Iterator[str]:
+def left_behind(read: ReadTemplate, build: Build) -> Iterator[str]:
+    """Yield the rules about Packer's key and the machine id, unless a command that can be read takes care of them."""
+    commands = without_comments(commands_of(read, build))
+    if read.outline.unread or _SEAL in commands:
+        return
     removals = " ".join(_CLEARS_KEYS.findall(commands))
     # cloud-init gives the key to root too.
     of_all = re.search(r"root\b|\bfind\b|\$\{?(?!HOME|USER)\w", removals)

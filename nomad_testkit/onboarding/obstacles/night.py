@@ -18,11 +18,14 @@ from nomad_testkit.onboarding.obstacles.ami_sets import check_ami_sets
 from nomad_testkit.onboarding.obstacles.configuration import check_configuration
 from nomad_testkit.onboarding.obstacles.image_sizes import check_image_sizes
 from nomad_testkit.onboarding.obstacles.jobs import check_acls, check_jobs
+from nomad_testkit.onboarding.obstacles.placeholders import check_placeholders
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review, safe
 from nomad_testkit.onboarding.obstacles.sources import check_sources
 from nomad_testkit.onboarding.obstacles.template import check_template
 from nomad_testkit.onboarding.obstacles.workspaces import check_workspace
 from nomad_testkit.onboarding.project_needs import project_needs
+from nomad_testkit.onboarding.repository.builds import ami_architecture
+from nomad_testkit.onboarding.repository.reading import this_architecture
 from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import WAIVERS, IniFiles, conftests, refuse_foreign
@@ -42,6 +45,7 @@ def review_night(root: Path, progress: Progress) -> Review:
     with review.checking("workspace", "the configuration's workspaces"):
         settings = replace(settings, workspace=check_workspace(review, settings))
     settings = with_region(settings)
+    review.architecture = ami_architecture(root, review.ini, settings)
     for kind, subject, check in (
         ("settings", "the waivers", _check_waivers),
         ("settings", "the template", check_template),
@@ -51,6 +55,7 @@ def review_night(root: Path, progress: Progress) -> Review:
         ("size", "the AMI's number of servers", check_image_sizes),
         ("acls", "the ACLs", check_acls),
         ("settings", "the jobs", check_jobs),
+        ("settings", "the placeholders", check_placeholders),
         ("outside", "the consents", _check_consents),
         ("machine", "this machine", _check_machine),
     ):
@@ -93,6 +98,12 @@ def _check_machine(review: Review, settings: Settings) -> None:
     if settings.target != "embedded":
         review.note("not checked: the AWS account; `nomad-testkit doctor --target aws` checks it")
         return
+    is_listed = any(one.kind == "architecture" for one in review.obstacles)
+    if review.architecture not in ("", this_architecture()) and not is_listed:
+        review.note(
+            f"the hosts are for {review.architecture}, and embedded ones have this machine's {os.uname().machine}: "
+            "here, a stand-in boots in place of their AMI, and their own binaries do not run"
+        )
     if missing := missing_programs(settings, review.ini):
         listed = "".join(f"\n- {one.what}" + ("" if one.package else f": {one.remedy}") for one in missing)
         remedy = Remedy("run as root; the workflow does that by itself", ["nomad-testkit doctor --fix"])

@@ -33,6 +33,7 @@ class Remedy:
     """One step: what to do, and the lines to paste or run."""
 
     action: str
+    """Our own sentence, which may name a secret's setting; what it quotes from the repository is `safe` already."""
     lines: Sequence[str] = ()
 
 
@@ -47,14 +48,16 @@ class Obstacle:
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types, without secrets."""
-        remedies = [{"action": safe(one.action), "lines": list(map(_pastable, one.lines))} for one in self.remedies]
+        remedies = [
+            {"action": _pastable(one.action), "lines": list(map(_pastable, one.lines))} for one in self.remedies
+        ]
         return {"kind": self.kind, "what": safe(self.what), "remedies": remedies}
 
     def shown(self, number: int) -> Iterator[str]:
         """Yield its lines. Those to paste are not indented, since an ini file would read them as part of a value."""
         yield from textwrap.indent(f"{number}. {safe(self.what)}", "   ").lstrip().splitlines()
         for one in self.remedies:
-            text = safe(one.action)
+            text = _pastable(one.action)
             if one.lines:
                 text += ":"
             yield from (
@@ -79,6 +82,9 @@ class Review:
     """What they could not judge, each with the reason."""
     new_files: set[Path] = field(default_factory=set)
     """Those that a remedy creates."""
+    architecture: str = ""
+    """That of the AMIs, as EC2 names it; empty if it is not known."""
+    has_placeholders: bool = False
     is_complete: bool = True
     """Whether no check has crashed."""
     added: int = 0
@@ -107,6 +113,11 @@ class Review:
         """Add a note, unless it is listed already."""
         if safe(text) not in self.notes:
             self.notes.append(safe(text))
+
+    def note_placeholder(self, text: str) -> None:
+        """Add a note on values that were pasted, but not filled in. Some variables do take any text."""
+        self.has_placeholders = True
+        self.note(text)
 
     def note_substitutions(self, lines: Iterable[str]) -> None:
         """Add notes on what a night will replace."""

@@ -11,11 +11,12 @@ from nomad_testkit.downloads.source_images.proposal import disk_line
 from nomad_testkit.ec2.machines import old_systemd
 from nomad_testkit.errors import TestkitError, did_you_mean
 from nomad_testkit.examples.settings import chosen_example
-from nomad_testkit.onboarding.obstacles.review import Remedy, Review
+from nomad_testkit.onboarding.obstacles.review import Remedy, Review, safe
 from nomad_testkit.onboarding.obstacles.template import easier_build
 from nomad_testkit.onboarding.repository.sources import FoundSource, find_sources
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.source_lines import KEY, SourceLine
+from nomad_testkit.targets.embedded.source_images import ambiguous
 from nomad_testkit.targets.embedded.vendor_images import stored_disk
 
 
@@ -32,6 +33,8 @@ def check_sources(review: Review, settings: Settings) -> None:
         elif is_known(source.lookup):
             if wanted := catalogue.find(source.lookup):
                 _check_release(review, source, wanted, settings)
+            if warning := ambiguous(source.lookup):
+                review.note(warning)
         elif source.has_agents:
             review.note(
                 f"the kit's Debian 12 with Consul and Nomad stands in for {source.lookup} ({', '.join(source.places)}),"
@@ -92,7 +95,7 @@ def _check_systemd(review: Review, source: FoundSource, title: str, version: int
 def _add_missing(review: Review, source: FoundSource) -> None:
     if proposal := source.proposal:
         how = "a guess from" if proposal.line.is_guess else "according to"
-        action = f"name its system ({how} {proposal.basis}), or instead its disk as URL sha256:CHECKSUM; {{}}"
+        action = f"name its system ({how} {safe(proposal.basis)}), or instead its disk as URL sha256:CHECKSUM; {{}}"
         remedy = review.setting(KEY, str(proposal.line), action=action)
     else:
         action = (

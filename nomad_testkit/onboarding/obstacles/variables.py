@@ -39,9 +39,9 @@ def add_missing(review: Review, missing: Missing) -> None:
 
 
 def note_placeholders(review: Review, subject: Path, values: Mapping[str, object]) -> None:
-    """Point out values that were pasted, but not filled in. Some variables do take any text."""
+    """Point out values that were pasted, but not filled in."""
     if left := [name for name, value in values.items() if TO_FILL_IN in str(value)]:
-        review.note(f"these variables of {review.name(subject)} are still {TO_FILL_IN}: {', '.join(left)}")
+        review.note_placeholder(f"these variables of {review.name(subject)} are still {TO_FILL_IN}: {', '.join(left)}")
 
 
 def _in_a_file(review: Review, missing: Missing, variables: list[Variable]) -> list[Remedy]:

@@ -147,17 +147,17 @@ class ReadTemplate:
         """Return the user as whom Packer logs in; empty if it is not known."""
         return self.text(build.value("ssh_username")) or ""
 
+    def architecture(self, build: Build) -> str:
+        """Return the architecture of a build as EC2 names it; empty if it is not known."""
+        if "host_scripts" in self.outline.defaults:  # a run sets that of the bundled template and its copies
+            return ""
+        of_type = architecture_of_type(self.text(build.value("instance_type")) or "")
+        return of_type or (self.source(build) or Lookup()).named_architecture
+
     def other_architecture(self, build: Build) -> str:
         """Return the architecture of a build if it is not this machine's; else empty."""
-        lookup, size = self.source(build) or Lookup(), self.text(build.value("instance_type")) or ""
-        named = " ".join([lookup.architecture or "", lookup.parameter or "", *lookup.names])
-        if re.search("arm64|aarch64", named) or re.match(r"(a1|[a-z]+\d+g[a-z]*)\.", size):
-            wanted = "arm64"
-        else:
-            wanted = "x86_64" if re.search("amd64|x86_64", named) else ""
-        # A run sets the architecture of the bundled template and its copies.
-        fits = wanted == ON_EC2.get(SUPPORTED.get(os.uname().machine, "")) or "host_scripts" in self.outline.defaults
-        return "" if fits else wanted
+        wanted = self.architecture(build)
+        return "" if wanted == this_architecture() else wanted
 
     def _effort(self, build: Build) -> Effort:
         if self.other_architecture(build):
@@ -194,3 +194,17 @@ class ReadTemplate:
             architecture=self.text(filters.get("architecture")) or "",
             others=Lookup.of_request((), known, (), ()).others,
         )
+
+
+def this_architecture() -> str:
+    """Return this machine's architecture as EC2 names it; empty if EC2 does not have it."""
+    return ON_EC2.get(SUPPORTED.get(os.uname().machine, ""), "")
+
+
+def architecture_of_type(instance_type: str) -> str:
+    """Return the architecture of an instance type; empty for an unknown one."""
+    from nomad_testkit.ec2.api.instance_types import architectures  # moto takes seconds to load
+
+    with suppress(KeyError):
+        return next((name for name in ON_EC2.values() if name in architectures(instance_type)), "")
+    return ""

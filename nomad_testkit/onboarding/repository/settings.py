@@ -47,6 +47,8 @@ class RepositorySettings:
     jobs: list[str] = field(default_factory=list)
     files: dict[Path, str] = field(default_factory=dict)
     """The text of each new file that the lines name."""
+    architecture: str = ""
+    """That of its AMIs, as EC2 names it; empty if it is not known."""
 
     @classmethod
     def find(cls, root: Path) -> RepositorySettings | None:
@@ -74,6 +76,9 @@ class RepositorySettings:
         found.lines += [
             "# Hosts may download packages while they are built and while they boot.",
             "nomad_egress = true",
+            "# Where KVM works, as on GitHub's runners, a night would also boot the AMI's kernel.",
+            "# nomad_testkit has never been run with KVM, so delete this only after your first green night.",
+            "nomad_boot = false",
         ]
         return found
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -14,6 +13,7 @@ from typing import Any
 from nomad_testkit.hcl.evaluation import INVALID, UnknownError
 from nomad_testkit.hcl.variables import Declaration
 from nomad_testkit.onboarding.repository.environments import environment_of
+from nomad_testkit.onboarding.repository.reading import this_architecture
 from nomad_testkit.onboarding.values import blocks
 from nomad_testkit.onboarding.values.meanings import LISTS, TAGS, Meaning, meaning_of, rule_by_sink, takes_any_text
 from nomad_testkit.onboarding.values.shapes import Shape
@@ -66,6 +66,8 @@ class Chooser:
     """The values of the other variables, without secrets."""
     settings: Settings
     scripts: Mapping[Any, str] = field(default_factory=dict, repr=False)
+    architecture: str = ""
+    """That of the AMI, as EC2 names it; empty if it is not known."""
     flows: list[Flow] = field(init=False, repr=False)
     _turns: Counter[object] = field(default_factory=Counter)
     """How many values each sink has got; the next one has to differ."""
@@ -247,8 +249,9 @@ class Chooser:
                 sizes = [group.size for group in with_role(host_groups(scope), SERVERS)]
                 return [sum(filter(None, sizes)) or settings.servers or 1]
             case Meaning.INSTANCE_TYPE:
-                family = "t4g" if os.uname().machine == "aarch64" else "t3"
-                return [f"{family}.small", f"{family}.medium", "m5.large"]
+                if (self.architecture or this_architecture()) == "arm64":
+                    return ["t4g.small", "t4g.medium", "m6g.large"]
+                return ["t3.small", "t3.medium", "m5.large"]
             case Meaning.ZONE:
                 turn = part.index if part.depth else self._turn(meaning)
                 return [settings.region + "abc"[turn % _ZONES]]

@@ -45,7 +45,7 @@ OF_THE_EMBEDDED_EC2: Sequence[Rule] = (
     (r"\w+\.(certificate_arn|ssl_certificate_id)", [f"arn:aws:acm:us-east-1:{_ACCOUNT}:certificate/nightly"]),
     (r"\w+\.(\w+\.)?((vpc_|source_)?security_group(s|_ids?))", ["sg-0123456789abcdef0"]),
     (r"provider\.profile", [""]),
-    (r"provider\.allowed_account_ids", [_ACCOUNT]),
+    (r"provider\.allowed_account_ids|aws_ami(_ids)?\.owners", [_ACCOUNT]),
     (r"provider\.assume_role\.role_arn", [f"arn:aws:iam::{_ACCOUNT}:role/nightly"]),
 )
 """In an AWS account, only the user knows these. The check of the lookups asks to create what has to exist."""
@@ -126,7 +126,7 @@ BY_NAME: Sequence[Rule] = (
 LISTS = re.compile(
     r"\.(\w*cidr_blocks|availability_zones|azs|\w*subnets|\w*security_group(s|_ids)|\w+_arns|load_balancers"
     r"|termination_policies|suspended_processes|subject_alternative_names|dns_names|host_header\.values"
-    r"|allowed_account_ids|\w*instance_types|ami_(regions|users)|snapshot_users|subnet_ids|vpc_zone_identifier)$"
+    r"|allowed_account_ids|owners|\w*instance_types|ami_(regions|users)|snapshot_users|subnet_ids|vpc_zone_identifier)$"
 )
 """The sinks that take a list."""
 TAGS = re.compile(r"\.(\w*tags?|tags_all)(\.|$)")

@@ -73,8 +73,8 @@ class Missing:
         return self.subject if self.subject.is_dir() else self.subject.parent
 
 
-def of_configuration(values: Values, root: Path) -> Missing:
-    """Return those of a root module in the repository `root`."""
+def of_configuration(values: Values, root: Path, architecture: str) -> Missing:
+    """Return those of a root module in the repository `root`, whose AMIs have an architecture."""
     # A night gives its AMI to the configuration, also in an account.
     supplied = {name for name, paths in values.image_variables.items() if () in paths}
     with suppress(TestkitError):  # the check of the lookups reports it
@@ -91,7 +91,8 @@ def of_configuration(values: Values, root: Path) -> Missing:
     scripts = {}
     with suppress(TestkitError):  # the check of the modules reports it
         scripts = scripts_of(values.root, configuration.root(example.folder))
-    return _chosen(example.folder, OF_TERRAFORM, missing, Chooser(values.root, known, values.settings, scripts), root)
+    chooser = Chooser(values.root, known, values.settings, scripts, architecture)
+    return _chosen(example.folder, OF_TERRAFORM, missing, chooser, root)
 
 
 def of_template(read: ReadTemplate, path: Path, only: str, settings: Settings, root: Path) -> Missing:
@@ -111,7 +112,8 @@ def of_template(read: ReadTemplate, path: Path, only: str, settings: Settings, r
     if not missing:
         return Missing(path, how)
     known = {name: value for name, value in given.items() if value is not None and name not in read.outline.sensitive}
-    return _chosen(path, how, missing, Chooser(_as_module(read), known, settings), root)
+    architecture = next(map(read.architecture, read.chosen(only or None)), "")
+    return _chosen(path, how, missing, Chooser(_as_module(read), known, settings, architecture=architecture), root)
 
 
 def _chosen(subject: Path, how: VarFiles, missing: Sequence[Declaration], chooser: Chooser, root: Path) -> Missing:

@@ -62,6 +62,8 @@ class Answers:
             return
         if (wanted := catalogue.find(lookup)) is None:
             raise SourceUnavailable(NOT_IN_CATALOGUE)
+        if warning := ambiguous(lookup):
+            self.progress(f"warning: {warning}")
         _require_bootable(wanted.release.title, wanted.release.old_systemd)
         found = vendor_image(wanted, self.settings.source_mirror, self.progress)
         self.with_image(lookup, found.image.local(), found.name)
@@ -115,6 +117,13 @@ class Answers:
         login = _usable(login) or stored.user or default_login(below) or catalogue.usual_login(lookup) or "admin"
         self.with_image(lookup, mapped_image(Cache(), below, lookup, name=name_for(lookup), login=login))
         substitutions.state(text, self.progress)
+
+
+def ambiguous(lookup: Lookup) -> str:
+    """Return a warning if a lookup of a vendor's AMI leaves the architecture open; else nothing."""
+    if not lookup.is_by_name or lookup.named_architecture:
+        return ""
+    return f"on AWS, {lookup} may find one of either architecture; add a filter for it, or put it into the name"
 
 
 def cited(line: SourceLine) -> str:

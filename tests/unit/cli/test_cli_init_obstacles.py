@@ -12,6 +12,8 @@ from pasting import paste
 
 from nomad_testkit import programs
 from nomad_testkit.amis.build import default_template
+from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY
+from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import Requirement
 from nomad_testkit.examples.example import Example
 from nomad_testkit.onboarding.obstacles import configuration, night
@@ -140,17 +142,18 @@ PASTED: dict[str, tuple[dict[str, str], str, str]] = {
     ),
     "several builds": ({"a.pkr.hcl": TWO, "pytest.ini": INI}, "packer-build", "*amazon-ebs.a, *amazon-ebs.b"),
     "no build": ({"a.pkr.hcl": TWO, "pytest.ini": INI + "nomad_template_only = c"}, "packer-build", "matches c"),
-    "stock": (template(shell("true"), clean=False), "ami-suite", "authorized\n- ami-machine-id"),
+    "stock": (template(shell("true"), clean=False) | {"pytest.ini": INI}, "ami-suite", "authorized\n- ami-machine-id"),
     "no provisioner": (template(clean=False), "ami-suite", "ami-no-agent"),
     "only mentions": (
         template(
             shell("cat /etc/machine-id > /tmp/id", "# rm /etc/machine-id", "rm ~/.ssh/authorized_keys"), clean=False
-        ),
+        )
+        | {"pytest.ini": INI},
         "ami-suite",
         "authorized\n- ami-machine-id",
     ),
     "script that never runs": (
-        template(upload("up") + shell("true"), clean=False) | {"up/clean.sh": "rm /etc/machine-id"},
+        template(upload("up") + shell("true"), clean=False) | {"up/clean.sh": "rm /etc/machine-id", "pytest.ini": INI},
         "ami-suite",
         "ami-machine-id",
     ),
@@ -306,12 +309,94 @@ def test_all_are_listed_at_once_and_again_without_writing(root: Path, monkeypatc
         'variable "b_token" {}\nresource "vault_token" "a" {}\ndata "aws_kms_alias" "a" { name = "alias/a" }'
     )
     first = init(files)
-    expected = "packer-variables packer-paths ami-suite terraform-variables lookups outside machine"
+    expected = "packer-variables packer-paths terraform-variables lookups outside machine"
     assert kinds(first) == expected.split()
     before = {path: path.stat().st_mtime_ns for path in root.rglob("*")}
     again = init({})
     assert (again["files"], again["obstacles"]) == ([], first["obstacles"])
     assert {path: path.stat().st_mtime_ns for path in root.rglob("*")} == before
+
+
+@pytest.mark.parametrize(
+    ("source", "steps", "waived"),
+    [(DEBIAN, "", [PACKER_KEY, MACHINE_ID]), (DEBIAN, RESETS, [PACKER_KEY]), (CLEARS, RESETS, [])],
+    ids=["stock", "half sealed", "sealed"],
+)
+def test_a_first_init_waives_what_the_template_leaves(source: str, steps: str, waived: list[str]) -> None:
+    answer = init(template(shell("true") + steps, source, clean=False))
+    lines = IniFiles.find(Path.cwd()).get("nomad_audit_waivers")[0]
+    assert ([line.partition(":")[0] for line in lines], answer["obstacles"]) == (waived, [])
+    assert (CLEARS in Path("pytest.ini").read_text(), "waives" in str(answer["notes"])) == (bool(waived),) * 2
+
+
+def test_a_first_night_does_not_depend_on_kvm() -> None:
+    init(template())
+    assert IniFiles.find(Path.cwd()).settings({}, {}).forbids_boot
+
+
+def test_obstacles_come_before_notes() -> None:
+    init(terraform(SECRETS))
+    text = call("init").stdout
+    assert text.index("obstacle to the night:") < text.index("\nnote: ")
+
+
+def of_size(size: str) -> dict[str, str]:
+    return {"main.tf": 'variable "size" {}\n' + HOSTS.replace("{ ami = var.ami }", f"{{\nami = var.ami\n{size}\n}}")}
+
+
+ANY_SIZE = of_size("instance_type = var.size")
+
+
+@pytest.mark.parametrize(("machine", "ci"), [("x86_64", "github"), ("aarch64", "gitlab")])
+@pytest.mark.parametrize(
+    ("files", "is_arm"),
+    [
+        (template(source=f'{DEBIAN}\ninstance_type = "t3.small"') | ANY_SIZE, False),
+        (template(source=f'{DEBIAN}\ninstance_type = "c7gn.large"') | ANY_SIZE, True),
+        (template(source=DEBIAN.replace("12-*", "12-arm64-*")) | ANY_SIZE, True),
+        (of_size('instance_type = "g5g.xlarge"'), True),
+        (of_size('instance_type = "g4dn.xlarge"'), False),
+    ],
+)
+def test_the_amis_architecture_chooses_the_runner(
+    files: dict[str, str], is_arm: bool, ci: str, machine: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    uname = os.uname_result([*os.uname()[:4], machine])
+    monkeypatch.setattr(os, "uname", lambda: uname)
+    for name, text in files.items():
+        Path(name).write_text(text)
+    answer = json_answer("init", "--ci", ci)
+    workflows = [Path(name).read_text() for name in answer["files"] if name.endswith(".yml")]
+    runner = "ubuntu-24.04-arm" if ci == "github" else "saas-linux-small-arm64"
+    assert [runner in text for text in workflows] == [is_arm, is_arm]
+    assert ("have this machine's" in str(answer["obstacles"] + answer["notes"])) == (is_arm != (machine == "aarch64"))
+    if "a.pkr.hcl" in files:
+        assert ("t4g.small" if is_arm else "t3.small") in Path("nightly.tfvars").read_text()
+
+
+@pytest.mark.parametrize(("name", "warns"), [("debian-12-*", True), (f"debian-12-{machine_architecture()}-*", False)])
+def test_a_lookup_that_finds_both_architectures_gets_a_note(name: str, warns: bool) -> None:
+    answer = init(template(source=DEBIAN.replace("debian-12-*", name)))
+    assert ("of either architecture" in str(answer["notes"])) == warns
+
+
+@pytest.mark.parametrize(("type_", "owners"), [("string", "[var.account]"), ("list(string)", "var.account")])
+def test_the_owner_of_the_teams_ami_is_the_embedded_account(type_: str, owners: str) -> None:
+    lookup = f'data "aws_ami" "ours" {{\nowners = {owners}\nname_regex = "^nomad"\n}}\n'
+    hosts = 'resource "aws_instance" "nomad" { ami = data.aws_ami.ours.id }\n'
+    answer = init({"main.tf": f'variable "account" {{ type = {type_} }}\n{lookup}{hosts}'})
+    assert (answer["obstacles"], "123456789012" in Path("nightly.tfvars").read_text()) == ([], True)
+
+
+def test_our_own_example_is_not_masked_and_a_placeholder_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = HOSTS.replace("{ ami = var.ami }", '{\nami = var.ami\nuser_data = file("boot.sh")\n}')
+    job = 'variable "url" {}\njob "a" {\ngroup "a" {\ntask "a" {\ndriver = "exec"\n}\n}\n}\n'
+    obstacles = init({"main.tf": hosts, "boot.sh": "nomad agent -acl-enabled", "a.nomad.hcl": job})["obstacles"]
+    assert "such as nomad_token=output:NAME" in str(obstacles)
+    for one in obstacles:
+        paste(one, monkeypatch)
+    text = call("init").stdout
+    assert ("REPLACE_ME is still in ./nightly-jobs.vars.hcl" in text, "found no obstacle" in text) == (True, False)
 
 
 def test_a_missing_program_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

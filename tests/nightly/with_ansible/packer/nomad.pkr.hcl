@@ -9,7 +9,7 @@ source "amazon-ebs" "nomad" {
   ssh_username  = "admin"
   source_ami_filter {
     owners      = ["136693071363"]
-    filters     = { name = "debian-12-*" }
+    filters     = { name = "debian-12-amd64-*" }
     most_recent = true
   }
 }
