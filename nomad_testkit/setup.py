@@ -28,6 +28,8 @@ OLDEST_PYTHON = (3, 11)
 TOX = ("tox>=4.60,<5", "tox-uv>=1.25", "packaging>=24", "platformdirs>=4.3", "requests>=2.32")
 """With pip, each of tox's environments takes most of a minute to make, with uv a few seconds. The others are what
 `start_preparation` imports."""
+_CONSTRAINTS = Path(__file__).parents[1] / ".ci/constraints.txt"
+"""Only a checkout has it."""
 _DOWNLOADS_IMPORT = ("packaging", "platformdirs", "requests")
 USAGE = """usage: python3 -m nomad_testkit.setup COMMAND [ARGUMENT…]
 
@@ -40,7 +42,9 @@ Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in P
 
 It must be run by root. $NOMAD_TESTKIT_CACHE names the folder for everything slow (default: ~/.cache/nomad-testkit)."""
 
-_WITHOUT_CLUSTERS = frozenset({"lint", "unit", "sessions", "isolated", "newest", "tools", "mutants", "report"})
+_WITHOUT_CLUSTERS = frozenset(
+    {"lint", "unit", "sessions", "isolated", "newest", "lowest", "tools", "mutants", "report"}
+)
 _SERVICES = ("docker-registry", "haproxy")
 """Debian enables these for the next boot, and the registry would listen on every address. Clouds run their own."""
 _NO_SERVICES = Path(__file__).with_name("no_services")
@@ -171,14 +175,16 @@ def tox_environment(tools: Path) -> Path:
 
     It holds its own path, so it cannot be made elsewhere and moved: a file that is written last tells that it is whole.
     """
-    made_from = "\n".join([sys.executable, sys.version, *TOX])
+    is_locked = _CONSTRAINTS.is_file()
+    made_from = "\n".join([sys.executable, sys.version, *TOX, _CONSTRAINTS.read_text() if is_locked else ""])
     folder = tools / f"tox-{hashlib.sha256(made_from.encode()).hexdigest()[:12]}"
     if not (folder / "complete").exists():
         say(f"making a virtual environment with {', '.join(TOX)} in {folder}")
         shutil.rmtree(folder, ignore_errors=True)
         run(sys.executable, "-m", "venv", folder, seconds=_SECONDS)
         pip = (folder / "bin" / "python", "-m", "pip", "--disable-pip-version-check", "--no-input")
-        run_download(*pip, "install", "--quiet", *TOX, seconds=_SECONDS)
+        pins = ["--constraint", _CONSTRAINTS] if is_locked else []
+        run_download(*pip, "install", "--quiet", *pins, *TOX, seconds=_SECONDS)
         (folder / "complete").write_text(made_from)
     return folder
 
