@@ -24,6 +24,7 @@ jobs:
           - audit
           - boot
           - connected
+          - container
           - docker
           - ec2
           - encrypted
@@ -33,11 +34,13 @@ jobs:
           - isolated
           - left-up
           - linearizability
+          - lowest
           - machine
           - mutants
           - newest
           - nightly
           - operations
+          - promises
           - report
           - reviews
           - rollout
