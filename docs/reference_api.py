@@ -168,6 +168,8 @@ def _signature(name: str, function: Function, module: str) -> str:
 def _parameters(function: Function, module: str) -> list[str]:
     def parameter(argument: ast.arg, default: ast.expr | None = None) -> str:
         text = f"{argument.arg}: {_text(argument.annotation, module)}" if argument.annotation else argument.arg
+        if argument.arg == "mode" and isinstance(default, ast.Constant) and type(default.value) is int:
+            return f"{text} = {default.value:#o}"
         return f"{text} = {_default(default, module)}" if default else text
 
     arguments = function.args

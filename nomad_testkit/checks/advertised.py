@@ -103,8 +103,7 @@ class AdvertisedAddresses(Check[AdvertisedView]):
     A client may bind the ports of jobs to loopback by default, if it has a `host_network` with its private address.
     Nomad's datacenter is the availability zone, or the same within each group of hosts; Consul's is always the same.
 
-    >>> AdvertisedAddresses().wanted.partition(",")[0]
-    'every agent advertised with the private address of its own instance'
+    >>> require(cluster, AdvertisedAddresses())  # doctest: +SKIP
     """
 
     only_deployed: ClassVar[bool] = True

@@ -22,8 +22,7 @@ Peers = Mapping[tuple[str, str], Mapping[HostRef, Client]]
 class SameDrivers(Check[tuple[Answer[Peers], ...]]):
     """A task driver that is healthy on one client is healthy on all clients of the same group and AMI.
 
-    >>> SameDrivers().wanted
-    'the same healthy drivers on all clients of a group and AMI'
+    >>> require(cluster, SameDrivers())  # doctest: +SKIP
     """
 
     required_agents = ("nomad",)

@@ -158,8 +158,7 @@ class NodeGone(Check[tuple[Answer[NodeLeft], ...]]):
     An agent that is shut down leaves the cluster. One that is lost, in a power cut for example, does not: Consul keeps
     its node and services as critical for 72 h (`reconnect_timeout`), or until `consul force-leave`.
 
-    >>> NodeGone("i-0a1b").wanted
-    'no node i-0a1b in Consul, nor a service on it, on any server'
+    >>> require(cluster, NodeGone(host.instance_id))  # doctest: +SKIP
     """
 
     survives_lost_hosts: ClassVar[bool] = True

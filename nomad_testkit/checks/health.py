@@ -59,8 +59,7 @@ class AutopilotHealthy(PerAgentCheck[AgentView[dict[str, Any]]]):
     A server gets its vote only after the `server_stabilization_time` of the agents' autopilot block, 10 s by default.
     Read replicas need none. Nor does any server of a cluster that was connected without --servers and --allow-faults.
 
-    >>> AutopilotHealthy().wanted
-    'autopilot healthy, with every server a healthy voter, in Consul and in Nomad'
+    >>> require(cluster, AutopilotHealthy())  # doctest: +SKIP
     """
 
     wanted = "autopilot healthy, with every server a healthy voter, in Consul and in Nomad"
@@ -165,8 +164,7 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
     leaving is asked itself: after a restart or a partition, Serf can keep that status for good for an agent that is
     back.
 
-    >>> NoFailedMembers().wanted
-    "exactly the cluster's hosts as Consul members and its servers as Nomad members, all alive"
+    >>> require(cluster, NoFailedMembers())  # doctest: +SKIP
     """
 
     wanted = "exactly the cluster's hosts as Consul members and its servers as Nomad members, all alive"

@@ -22,8 +22,7 @@ class OwnNodeIds(Check[tuple[Answer[Mapping[str, str]], ...]]):
 
     Hosts have it in common if their AMI contains the data of an agent. Consul and Nomad then take them for one node.
 
-    >>> OwnNodeIds().wanted
-    'a node id of its own for each agent of Consul and Nomad'
+    >>> require(cluster, OwnNodeIds())  # doctest: +SKIP
     """
 
     wanted = "a node id of its own for each agent of Consul and Nomad"

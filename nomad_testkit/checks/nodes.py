@@ -77,8 +77,7 @@ class NodesReady(Check[NodesView]):
     Nodes that are down do not count, since Nomad keeps lost nodes for a day (`node_gc_threshold`); they are listed if
     the check fails. A server that also runs a client is Broken, unless its group has both roles.
 
-    >>> NodesReady(3).wanted
-    '3 Nomad clients ready, eligible and of one version, asked on every server'
+    >>> require(cluster, NodesReady(3))  # doctest: +SKIP
     """
 
     count: int | None = field(default=None, metadata=UNNAMED)

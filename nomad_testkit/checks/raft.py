@@ -159,8 +159,7 @@ class _RaftCheck(PerAgentCheck[RaftView]):
 class RaftPeers(_RaftCheck):
     """Every Consul and Nomad server has a leader, and exactly the cluster's `count` servers as Raft peers.
 
-    >>> RaftPeers(3).wanted
-    'exactly the 3 servers as Raft peers, in Consul and in Nomad, on every server'
+    >>> require(cluster, RaftPeers(3))  # doctest: +SKIP
     """
 
     count: int
@@ -201,8 +200,7 @@ class NotSplit(_RaftCheck):
     Three servers with a bootstrap_expect of 1, for example, form three. That is Broken at once, since Raft clusters
     that were bootstrapped separately never merge (Consul's and Nomad's documentation of `bootstrap_expect`).
 
-    >>> NotSplit().wanted
-    'one Raft cluster, in Consul and in Nomad: no server that sees only itself, and no two leaders'
+    >>> require(cluster, NotSplit())  # doctest: +SKIP
     """
 
     agents: tuple[AgentName, ...] = AGENTS
@@ -224,8 +222,7 @@ class NotSplit(_RaftCheck):
 class Leader(_RaftCheck):
     """Every server names the same leader, in Consul and in Nomad, and that leader is one of the peers.
 
-    >>> Leader().wanted
-    'one leader, the same on every server, in Consul and in Nomad'
+    >>> require(cluster, Leader())  # doctest: +SKIP
     """
 
     agents: tuple[AgentName, ...] = AGENTS
@@ -275,8 +272,7 @@ class BootstrapExpectAgrees(PerAgentCheck[BootstrapView]):
 
     Any other value is Broken at once: an agent reads its configuration only when it starts.
 
-    >>> BootstrapExpectAgrees().wanted
-    'bootstrap_expect equal to the number of servers on each of them, in Consul and in Nomad'
+    >>> require(cluster, BootstrapExpectAgrees())  # doctest: +SKIP
     """
 
     only_deployed: ClassVar[bool] = True  # it has no meaning any more once the servers have formed a cluster

@@ -45,8 +45,7 @@ class ServiceReachable(Check[tuple[Call, ...]]):
     The caller is another client, or a server if there is only one client. If a security group or network ACL drops
     the connection, the error names it. The service may be registered in Consul or in Nomad.
 
-    >>> ServiceReachable("web").wanted
-    'every instance of service web accepts a connection from another host'
+    >>> require(cluster, ServiceReachable("web"))  # doctest: +SKIP
     """
 
     service: str

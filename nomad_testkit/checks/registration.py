@@ -117,8 +117,7 @@ class Registered(Check[ServiceView]):
     they need no `count`; any other then needs one instance or more. Nomad's are found also if its configuration renames
     them. On a connected cluster those of another Nomad are ignored.
 
-    >>> Registered("nomad-client", 3).wanted
-    'service nomad-client in Consul, passing, on exactly its 3 hosts, asked on every Consul server'
+    >>> require(cluster, Registered("nomad-client", 3))  # doctest: +SKIP
     """
 
     service: str

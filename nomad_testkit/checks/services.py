@@ -74,8 +74,7 @@ class ServiceHealthy(Registered):
 
     Consul's servers are asked, or Nomad's for a service that Nomad has registered itself (``provider = "nomad"``).
 
-    >>> ServiceHealthy("web", 3).wanted
-    '3 instances of service web, every check passing, asked on every server'
+    >>> require(cluster, ServiceHealthy("web", 3))  # doctest: +SKIP
     """
 
     @property
@@ -146,8 +145,7 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
     The port and the domain are those that each server is configured with. If ACLs hide the service from the DNS of
     all servers, it must resolve on the hosts of Nomad's clients, where tasks look it up.
 
-    >>> ServiceResolves("web").wanted
-    'web.service.consul resolves to the passing instances on every Consul server'
+    >>> require(cluster, ServiceResolves("web"))  # doctest: +SKIP
     """
 
     service: str
@@ -226,8 +224,7 @@ def _leftovers(cluster: ClusterView, host: Host, service: str) -> GoneView:
 class ServiceGone(Check[tuple[Answer[GoneView], ...]]):
     """No server knows a service any more: it is not in Consul's catalog nor in Nomad, and DNS answers NXDOMAIN.
 
-    >>> ServiceGone("web").wanted
-    'service web gone from the catalog and from DNS, on every Consul server'
+    >>> require(cluster, ServiceGone("web"))  # doctest: +SKIP
     """
 
     service: str

@@ -50,8 +50,7 @@ class ConsulAgents(Check[ConsulAgentsView]):
     are asked, since the security groups close the HTTP API of Consul clients. An agent of the wrong kind is Broken at
     once: it reads its configuration only when it starts.
 
-    >>> ConsulAgents().wanted.partition(", ")[0]
-    'a Consul server on exactly the Consul servers and a Consul client on every other host'
+    >>> require(cluster, ConsulAgents())  # doctest: +SKIP
     """
 
     required_agents = ("consul",)
@@ -95,8 +94,7 @@ class SeparateServers(Check[tuple[RaftView, ...]]):
 
     RaftPeers checks which peers each of them has.
 
-    >>> SeparateServers().wanted
-    'no host that is a Raft peer of both Consul and Nomad, asked on every server'
+    >>> require(cluster, SeparateServers())  # doctest: +SKIP
     """
 
     required_agents = AGENTS

@@ -82,8 +82,7 @@ class UnitsActive(Check[tuple[Answer[UnitsView], ...]]):
     was restarted since the last look, does not count: it may be flapping. Without SSH, and for a connected cluster's
     hosts without Nomad, the servers are asked which agents they hear from.
 
-    >>> UnitsActive(("consul",)).wanted
-    'units consul active on all of their hosts'
+    >>> require(cluster, UnitsActive(("consul",)))  # doctest: +SKIP
     """
 
     units: tuple[str, ...] = AGENT_UNITS

@@ -15,8 +15,7 @@ from nomad_testkit.wait import Ok, Pending
 class RunsVersion(Check[tuple[Answer[str], ...]]):
     """An agent reports one version on some hosts, or on all that run it.
 
-    >>> RunsVersion("consul", "1.14.0").wanted
-    'consul 1.14.0 on every host'
+    >>> require(cluster, RunsVersion("consul", "1.14.0"))  # doctest: +SKIP
     """
 
     agent: AgentName

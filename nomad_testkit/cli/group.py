@@ -29,7 +29,7 @@ Exit codes:
   2    usage error: an unknown option or name, or an invalid setting or infrastructure
   130  interrupted by Ctrl-C, SIGTERM or a closed terminal; a deployment in progress is destroyed
   141  broken pipe, as after `| head`; a deployment in progress is completed first
-ssh and exec return their command's exit code, or with 255 if the connection fails."""
+ssh and exec return their command's exit code, or 255 if the connection fails."""
 
 
 class _WrongUsage(click.ClickException):

@@ -261,7 +261,11 @@ class Host(OldHost):
     def run(
         self, command: str, *, timeout: float = COMMAND_TIMEOUT, check: bool = True, sudo: bool = False
     ) -> CommandResult:
-        """Run a command line on the host; see SshConnection.run. Raises CommandFailed and HostError."""
+        """Run a command line in the login user's shell on the host; with `sudo`, as root.
+
+        With `check`, a status other than 0 raises CommandFailed. Raises HostError if the connection is lost, or the
+        command takes more than `timeout` seconds.
+        """
         try:
             return self.ssh.run(command, timeout=timeout, check=check, sudo=sudo)
         except CommandFailed as error:
@@ -271,7 +275,7 @@ class Host(OldHost):
             raise CommandFailed(error.host, command, error.status, stdout, stderr) from None
 
     def put(self, source: bytes | str | Path, remote: str, *, mode: int = 0o644, sudo: bool = False) -> None:
-        """Write a file on the host; see SshConnection.put. Raises HostError."""
+        """Write bytes, a text or a local file to a path on the host; with `sudo`, as root. Raises HostError."""
         self.ssh.put(source, remote, mode=mode, sudo=sudo)
 
     def read(self, remote: str, *, sudo: bool = False) -> str:

@@ -487,7 +487,7 @@ class Settings:
     ) -> Settings:
         """Combine options, environment and ini, in this order of precedence; an empty value counts as missing.
 
-        An empty option among the SUBJECTS is an error, since a default would be tested in its place.
+        An empty option that says what is tested, such as the AMI, is an error: a default would be tested instead.
         The keys of `options` and `ini` are the user's, such as ``nomad_target``. A relative path in ini is relative to
         the folder of `ini_file`, which may be a function of the key. A repeatable setting is combined key by key.
         Raise SettingsError, with every invalid value, even an overridden one.

@@ -16,7 +16,10 @@ Json = dict[str, Any]
 
 
 class ConsulClient(AgentClient, OldConsulClient):
-    """One Consul agent; see AgentClient for the arguments.
+    """A client of one Consul agent's HTTP API, which ignores environment variables. Methods raise AgentApiError.
+
+    `token` is an ACL token, `verify` False or the path of a CA bundle, `cert` the paths of a certificate and its key,
+    and `timeout` the seconds for one response.
 
     >>> ConsulClient("http://127.0.0.1:8500").address
     'http://127.0.0.1:8500'

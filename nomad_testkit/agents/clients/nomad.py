@@ -56,7 +56,10 @@ class Sharing(Protocol):
 
 
 class NomadClient(AgentClient, OldNomadClient):
-    """One Nomad agent; see AgentClient for the arguments.
+    """A client of one Nomad agent's HTTP API, which ignores environment variables. Methods raise AgentApiError.
+
+    `token` is an ACL token, `verify` False or the path of a CA bundle, `cert` the paths of a certificate and its key,
+    and `timeout` the seconds for one response.
 
     >>> NomadClient("http://127.0.0.1:4646").address
     'http://127.0.0.1:4646'
