@@ -183,7 +183,7 @@ def tox_environment(tools: Path) -> Path:
         shutil.rmtree(folder, ignore_errors=True)
         run(sys.executable, "-m", "venv", folder, seconds=_SECONDS)
         pip = (folder / "bin" / "python", "-m", "pip", "--disable-pip-version-check", "--no-input")
-        pins = ["--constraint", _CONSTRAINTS] if is_locked else []
+        pins = ["--constraint", str(_CONSTRAINTS)] if is_locked else []
         run_download(*pip, "install", "--quiet", *pins, *TOX, seconds=_SECONDS)
         (folder / "complete").write_text(made_from)
     return folder

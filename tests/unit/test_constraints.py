@@ -19,7 +19,7 @@ def test_each_line_is_only_a_name_and_a_version() -> None:
 
 
 def test_each_requirement_has_a_pin_that_meets_it() -> None:
-    pins = defaultdict(list)
+    pins: dict[str, list[str]] = defaultdict(list)
     for pin in map(Requirement, LINES):
         pins[canonicalize_name(pin.name)] += [one.version for one in pin.specifier]
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())

@@ -44,4 +44,4 @@ def test_each_reader_names_its_file(tmp_path: Path, name: str, text: str) -> Non
     (file := tmp_path / name).write_text(text)
     read = {"nomad-accepted.toml": read_accepted, "example.toml": Example.load, "pyproject.toml": read_keys}[name]
     with pytest.raises(TestkitError, match=rf"{name}.*(found 30001|nested too deeply)"):
-        read(file)  # type: ignore[operator]
+        read(file)
