@@ -54,11 +54,11 @@ def test_the_commands_of_a_page(page: str, source: Path, beside: Shell) -> None:
 
 
 def test_the_example_tests(source: Path, beside: Shell) -> None:
-    """The tests for a cluster without Nomad, and the conftest.py that deploys one, are left to the whole pages."""
+    """Without the tests for other kinds of clusters, and the conftest.py that deploys one."""
     examples = beside.folder / "examples"
     for folder in {file.parent for file in source.glob("examples/*/test_*.py")}:
         shutil.copytree(folder, examples / folder.name, ignore=shutil.ignore_patterns("conftest.py", "test_consul.py"))
-    status, printed = beside.run("pytest --nomad-attach desk examples\n")
+    status, printed = beside.run("pytest --nomad-attach desk -m 'not encrypted' examples\n")
     assert (status, " passed" in printed) == (0, True)
 
 

@@ -80,6 +80,7 @@ RETIRED["0.7"] = {
     "find {} -xdev -name __pycache__ -prune -o -printf '{}' \\( {} \\) -prune": _OF_A_DIFF,
 }
 RETIRED["0.8"] = {
+    "it was started without the site {}": (1, "a build reported it only as progress"),
     "its default mirror": (1, "Debian's mirror is named; a night without a base image judges nothing"),
     "cache folder": (1, "`cache_folder` gives the same text"),
     **dict.fromkeys(

@@ -136,8 +136,8 @@ def test_the_tags_of_the_ami_have_what_a_runner_without_state_needs(project: Pro
 def test_the_versions_that_reviews_reuse_are_read_whole(release: Path) -> None:
     """A version that cannot be read is silently tested again, so nothing else would notice."""
     ami = json.loads((release / "red-night/night.json").read_text())["ami"]
-    (file,) = shutil.copytree(release / "red-night/versions", state_path() / "versions").glob("*/*.json")
-    stored = json.loads(file.read_text())
+    files = shutil.copytree(release / "red-night/versions", state_path() / "versions").glob("*/*.json")
+    (stored,) = [json.loads(text) for text in map(Path.read_text, files) if ami in text]
     (version,) = store().versions.usable([ami])
     assert amis_for(stored["fingerprint"], [version]) == {"": ami}
     assert version.examples.keys() == {"", FURTHER}

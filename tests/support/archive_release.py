@@ -74,7 +74,10 @@ def write_interface(release: Release, source: Path, out: Path) -> None:
 
     (out / "surface.txt").write_text(helper("surface"), encoding="utf-8")
     (out / "commands.txt").write_text(helper("commands", source), encoding="utf-8")
-    (out / "wording.json").write_text(helper("wording"), encoding="utf-8")
+    # From the source: the installed package also has the examples, whose tests are the user's.
+    of_source = replace(release, environment={**release.environment, "PYTHONPATH": str(source)})
+    wording = of_source.run("python", str(source / "tests/support/release_wording.py"))
+    (out / "wording.json").write_text(wording, encoding="utf-8")
     helper("failures", out / "failures.toml")
     (out / "iam-policy.json").write_text(release.kit("iam-policy"))
     (suite,) = release.programs.parent.glob("lib/*/site-packages/nomad_testkit/suite")

@@ -106,7 +106,13 @@ def test_the_cache_folder_is_the_caches(environment: dict[str, str], monkeypatch
 def test_tox_is_installed_once_and_again_where_it_was_half_done(tmp_path: Path, commands: list[list[str]]) -> None:
     folder = setup.tox_environment(tmp_path)
     assert commands[0] == [sys.executable, "-m", "venv", str(folder)]
-    assert commands[1][-2 - len(setup.TOX) :] == ["install", "--quiet", *setup.TOX]
+    assert commands[1][-4 - len(setup.TOX) :] == [
+        "install",
+        "--quiet",
+        "--constraint",
+        str(setup._CONSTRAINTS),
+        *setup.TOX,
+    ]
     assert setup.tox_environment(tmp_path) == folder
     assert len(commands) == 2
     (folder / "complete").unlink()
