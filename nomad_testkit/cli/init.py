@@ -80,8 +80,8 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
             _choose_workspace(found, root / found.example)
         choose_sources(found)
         _find_architecture(found)
-        choose_values(found)
         choose_waivers(found)
+        choose_values(found)  # last: the settings cannot be read until the files that it names are written
     is_nightly = found is not None
     if found:
         keeps_its_ci = configured and source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder)

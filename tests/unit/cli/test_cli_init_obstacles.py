@@ -323,7 +323,7 @@ def test_all_are_listed_at_once_and_again_without_writing(root: Path, monkeypatc
     ids=["stock", "half sealed", "sealed"],
 )
 def test_a_first_init_waives_what_the_template_leaves(source: str, steps: str, waived: list[str]) -> None:
-    answer = init(template(shell("true") + steps, source, clean=False))
+    answer = init(template(shell("true") + steps, source, 'variable "name" {}', clean=False))
     lines = IniFiles.find(Path.cwd()).get("nomad_audit_waivers")[0]
     assert ([line.partition(":")[0] for line in lines], answer["obstacles"]) == (waived, [])
     assert (CLEARS in Path("pytest.ini").read_text(), "waives" in str(answer["notes"])) == (bool(waived),) * 2

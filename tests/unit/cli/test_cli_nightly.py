@@ -163,7 +163,6 @@ def test_the_suites_fit_the_example(ini: str, marks: str, nights: Nights) -> Non
         (True, (), True, True),
         (False, (), False, False),
         (False, ("--boot",), True, False),
-        (True, ("--", "-o", "nomad_boot=false"), False, False),
     ],
 )
 def test_a_night_boots_the_kernel_or_says_that_it_has_not(
@@ -179,6 +178,14 @@ def test_a_night_boots_the_kernel_or_says_that_it_has_not(
     marks = nights.options[nights.options.index("-m") + 1].split()
     assert ("boot" in marks, "boot" in nights.given("--nomad-may-skip")) == (boots, may_skip)
     assert any(line.startswith("kernel not booted: ") for line in night["substitutions"]) != boots
+
+
+def test_the_setting_turns_the_boot_off_even_with_kvm(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(accelerator, "has_kvm", lambda: True)
+    Path("pytest.ini").write_text("[pytest]\nnomad_boot = false\n")
+    night = json_answer("nightly", "--ami", "ami-0123456789abcdef0")
+    assert "boot" not in nights.options[nights.options.index("-m") + 1].split()
+    assert "kernel not booted: nomad_boot is false" in night["substitutions"]
 
 
 @pytest.mark.parametrize("key", ["nomad_example", "nomad_template", "nomad_template_var_file"])
