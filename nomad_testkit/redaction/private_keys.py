@@ -69,7 +69,11 @@ class _Hiding:
             self._column = None  # the key is incomplete
         begin = _BEGIN.search(line)
         if end is not None and (begin is None or end.start() < begin.start()):
-            self._reach_back(sep, line, end)
+            if len(self._lines) > 1 and self._lines[-2][1].endswith(f"-----{HIDDEN}"):
+                self._lines.pop()  # a last line that is too short to be recognized behind a prefix of another width
+                self._close(line, end)
+            else:
+                self._reach_back(sep, line, end)
         elif begin is not None:
             self._open(sep, line, begin)
         elif head := _HEADS.search(line):

@@ -72,3 +72,9 @@ def test_nothing_of_a_key_is_left_and_all_around_it_stays(name: str, how: str) -
 )
 def test_what_is_no_key_stays(text: str, hidden: str) -> None:
     assert hide_private_keys(text) == hidden
+
+
+def test_a_short_last_line_behind_a_growing_prefix_is_hidden() -> None:
+    lines = ["-----BEGIN PRIVATE KEY-----", "Ab1" * 22, "AAECAwQF", "-----END PRIVATE KEY-----"]
+    hidden = redact("".join(f"{'.' * 3 * number} {line}\n" for number, line in enumerate(lines)))
+    assert hidden == " -----BEGIN PRIVATE KEY-----(hidden)-----END PRIVATE KEY-----\n"
