@@ -30,7 +30,7 @@ jobs:
         run: |
           python -m venv tools
           tools/bin/pip install "pip>=25.1"
-          tools/bin/pip install --group release
+          tools/bin/pip install --constraint .ci/constraints.txt --group release
       - name: Compare the tag with the version
         env:
           TAG: ${{ github.ref_name }}

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from nomad_testkit.jobs.task_runs import MIN_HEALTHY_TIME, Task, TaskRun, YoungRun
+from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Ok, Pending
 
 logger = logging.getLogger(__name__)
@@ -76,6 +77,6 @@ class Recovery:
 
     def _recovered(self, *, for_good: bool) -> Ok[None]:
         if not self._is_reported:
-            logger.warning("a task has recovered: %s", self.failure.reason.partition("\n")[0])
+            logger.warning("a task has recovered: %s", redact(self.failure.reason.partition("\n")[0]))
         self._is_reported, self.has_ended = True, for_good
         return Ok(None)

@@ -7,8 +7,6 @@ from collections.abc import Generator
 
 import pytest
 
-from nomad_testkit.plugin.session import redacted
-
 _LOGGER = "nomad_testkit.jobs.recovery"
 _ATTRIBUTE = "nomad_testkit_recoveries"
 """Of a report, with which pytest-xdist sends the lines to its controller."""
@@ -20,7 +18,7 @@ class _Lines(logging.Handler):
         self.lines: list[str] = []
 
     def emit(self, record: logging.LogRecord) -> None:
-        self.lines.append(redacted(record.getMessage()))
+        self.lines.append(record.getMessage())
 
 
 _collector = pytest.StashKey[_Lines]()

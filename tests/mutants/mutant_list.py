@@ -73,12 +73,39 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_register_new", "only_new=True", "only_new=False"),
     ],
     ("jobs/crashes.py", "crashes"): [
-        ("CrashWatch._failure", "if is_first and self.is_disturbed():", "if self.is_disturbed():"),
-        ("CrashWatch._failure", "(is_first and run.was_killed)", "run.was_killed"),
+        ("CrashWatch._crashes", "is_first and self.is_disturbed()", "self.is_disturbed()"),
+        ("CrashWatch._crashes", "self.may_crash is False", "False"),
+        ("CrashWatch._crashes", "(is_first and run.was_killed)", "run.was_killed"),
         ("CrashWatch._as_young", "born = max(born, self._created)", "pass"),
         ("CrashWatch._watched", "self._last_starts is not None", "False"),
         ("CrashWatch.look", "if is_first and can_wait_until_end:", "if is_first:"),
-        ("_Task.has_crashed", "run.seconds >= self.min_healthy_time", "run.seconds >= 5"),
+    ],
+    ("jobs/task_runs.py", "crashes"): [
+        ("Task.has_crashed", "run.seconds >= self.min_healthy_time", "run.seconds >= 5"),
+        ("tasks_of", 'allocation["NodeID"] if', '"" if'),
+    ],
+    ("jobs/recovery.py", "crashes"): [
+        ("Recovery._is_hopeless", "is_loop or ", ""),
+        ("Recovery._is_hopeless", "is_given_up or ", ""),
+        ("Recovery._is_hopeless", " or now > self.give_up_at", ""),
+        ("Recovery.look", "self._young.ripe_at(math.inf) <= now", "True"),
+        ("Recovery.look", "has_crashed_again or ", ""),
+    ],
+    ("amis/sources.py", "sources"): [
+        ("SourceImages._is_for_source", "return name in names or", "return True or"),
+        ("SourceImages._is_for_source", "if lookup == Lookup(names=(name,)):", "if False:"),
+    ],
+    ("ec2/api/held_lookups.py", "sources"): [("HeldLookups.hold", "command.has_launched", "False")],
+    ("amis/cached_releases.py", "cached_releases"): [
+        ("CachedReleases._agent", "_was_never_released(name, version)", "False")
+    ],
+    ("nightly/review/mistyped.py", "cli_review"): [
+        ("is_mistyped", "if any(", "if False and any("),
+        ("is_mistyped", "except TestkitError:\n        return False", "except TestkitError:\n        return True"),
+    ],
+    ("results/accepted_file.py", "accepted_file"): [
+        ("place_for_new", "folder.exists() or ", ""),
+        ("place_for_new", ' or is_named("--fixed-strings", NAME)', ""),
     ],
     ("jobs/job.py", "updates"): [
         ("Job._as_new_version", "if suffix:", "if False:"),
@@ -275,7 +302,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("Authorizer._assume", "if not any(caller in trust for caller in callers):", "if False:"),
     ],
     ("ec2/api/policies.py", "ec2_policies"): [
-        ("meets_condition", "return optional or negated", "return True or negated")
+        ("meets_condition", "return optional or", "return True or"),
+        ("meets_condition", ' and qualifier != "ForAnyValue"', ""),
     ],
     ("ec2/api/signatures.py", "ec2_signatures"): [
         ("RequestSignature.verify", 'if unsigned or "host"', 'if "host"'),
@@ -433,7 +461,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("nightly/culprit/of_hunks.py", "culprit_hunks"): [("HunkSearch.run", "needs.with_needed(some)", "some")],
     ("checks/probe_tasks.py", "probe_replacements"): [("task_state", "len(failed) > 1", "False")],
     ("jobs/probes.py", "probe_jobs"): [("submit", "if containers and", "if False and")],
-    ("ec2/api/image_stand_in.py", "ec2_stand_in"): [("StandInResponses._looked_up", "not keeps_id and ", "")],
+    ("ec2/api/image_stand_in.py", "ec2_stand_in"): [("StandInResponses._looked_up", "not by_id and ", "")],
     ("nightly/night.py", "cli_examples"): [("Night.passed", "all(", "any(")],
     ("nightly/revisions/store.py", "cli_examples"): [
         ("Store._of_row", "results=results, commit=commit", 'results="", commit=""')

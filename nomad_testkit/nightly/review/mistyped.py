@@ -34,7 +34,7 @@ def is_mistyped(request: Request, base: MergeBase) -> bool:
     if any(answer(Path.cwd(), "diff", "--name-only", base.commit, "--", path) for path in paths):
         return False
     try:
-        refuse_unusable(read_project(replace(request, settings={}, pytest_options=())))
+        refuse_unusable(read_project(replace(request, name=None, settings={}, pytest_options=())))
     except TestkitError:
         return False
     return True

@@ -49,7 +49,7 @@ class Obstacle:
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types, without secrets."""
         remedies = [
-            {"action": _pastable(one.action), "lines": list(map(_pastable, one.lines))} for one in self.remedies
+            {"action": _printable(one.action), "lines": list(map(_pastable, one.lines))} for one in self.remedies
         ]
         return {"kind": self.kind, "what": safe(self.what), "remedies": remedies}
 
@@ -57,7 +57,7 @@ class Obstacle:
         """Yield its lines. Those to paste are not indented, since an ini file would read them as part of a value."""
         yield from textwrap.indent(f"{number}. {safe(self.what)}", "   ").lstrip().splitlines()
         for one in self.remedies:
-            text = _pastable(one.action)
+            text = _printable(one.action)
             if one.lines:
                 text += ":"
             yield from (

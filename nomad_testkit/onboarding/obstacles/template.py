@@ -19,7 +19,7 @@ from nomad_testkit.amis.recipe import BUILDS, Recipe
 from nomad_testkit.errors import MISSING
 from nomad_testkit.onboarding.obstacles.image import check_images
 from nomad_testkit.onboarding.obstacles.packer_validation import validate_template
-from nomad_testkit.onboarding.obstacles.review import Remedy, Review
+from nomad_testkit.onboarding.obstacles.review import Remedy, Review, safe
 from nomad_testkit.onboarding.obstacles.variables import add_missing, note_placeholders
 from nomad_testkit.onboarding.repository.reading import Effort, ReadTemplate
 from nomad_testkit.onboarding.values.missing import of_template
@@ -69,7 +69,7 @@ def _check_recipe(review: Review, recipe: Recipe, path: Path, settings: Settings
 def _check_packer(review: Review, path: Path) -> None:
     need = requirement("packer", path, lambda line: None, optional=False)
     if need.state == MISSING:
-        review.add("packer", f"no Packer fits {review.path(path)}: {need.where}", Remedy(need.remedy))
+        review.add("packer", f"no Packer fits {review.path(path)}: {need.where}", Remedy(safe(need.remedy)))
     elif need.where and need.make and (plugins := Needs.of(path).only_from_github):
         review.note(f"the first build downloads {', '.join(plugins)} from GitHub; `packer init` does that beforehand")
 

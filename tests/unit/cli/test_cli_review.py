@@ -341,7 +341,13 @@ def artifacts():
 def test_a_review_keeps_the_nights_files_and_a_refused_one_changes_nothing(nights):
     nights.night(True)
     before = artifacts()
-    for wrong in ("--base=mian", "--clients=many", "--infrastructure=inrfa", "--from-ami=ami-0123456789abcdef0"):
+    for wrong in (
+        "--base=mian",
+        "--clients=many",
+        "--infrastructure=inrfa",
+        "--from-ami=ami-0123456789abcdef0",
+        "--name=?",
+    ):
         assert (call("review", "--target", "aws", wrong).exit_code, artifacts()) == (2, before), wrong
     review({"NOTES.md": ""})
     review({"infra/class": ""}, exits=1)

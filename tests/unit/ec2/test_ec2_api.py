@@ -202,6 +202,7 @@ def test_fleets_and_spot_requests_launch_what_they_say(lab: Lab) -> None:
         assert (launched["Lifecycle"], instance.get("InstanceLifecycle", "on-demand")) == (capacity, capacity)
         assert (instance["InstanceType"], tags[0]["Tags"][0] in instance["Tags"]) == ("m5.large", True)
         bought.append(instance)
+    lab.ec2.create_tags(Resources=[bought[0]["SpotInstanceRequestId"]], Tags=tags[0]["Tags"])
     requested = lab.ec2.request_spot_instances(LaunchSpecification={"ImageId": AMI, **launch})["SpotInstanceRequests"]
     bought.append(lab.instance(requested[0]["InstanceId"]))
     assert bought[2]["InstanceLifecycle"] == "spot"
