@@ -287,7 +287,7 @@ def test_an_old_systemd_is_refused_without_cgroups_v1(builds: Builds, monkeypatc
     (stored,) = imported_images()
     target_of(builds.lab).ec2.add_image(stored.local())
     with pytest.raises(ClientError, match=r"\(UnsupportedOperation\).*its systemd 229"):
-        builds.lab.ec2.create_launch_template(LaunchTemplateName="a", LaunchTemplateData={"ImageId": stored.ami_id})
+        builds.lab.ec2.create_launch_template(LaunchTemplateName="old", LaunchTemplateData={"ImageId": stored.ami_id})
     monkeypatch.setattr(old_systemd, "has_cgroups_v1", lambda: True)
     builds.source(BY_ID, lines=lines)
 

@@ -82,7 +82,8 @@ def test_json_has_findings_and_the_state_of_waivers(project: Path) -> None:
         ("pytest.ini", "[pytest]\nnomad_audit_waivers = own-eror: Intended.", (), 2),
         ("pytest.ini", "nomad_audit_waivers = without a section", (), 2),
         ("pyproject.toml", "[tool.pytest.ini_options]\nnomad_audit_waivers = [{rule = 'own-error'}]", (), 2),
-        ("pyproject.toml", "[tool.pytest]\nnomad_audit_waivers = 3", (), 2),
+        # pytest 8 ignores this table.
+        ("pyproject.toml", "[tool.pytest]\nnomad_audit_waivers = 3", (), 2 if pytest.version_tuple >= (9,) else 1),
         ("conftest.py", "import nomad_testkit.missing", (), 2),
     ],
 )

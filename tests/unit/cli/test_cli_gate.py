@@ -51,7 +51,8 @@ def test_all_failures_of_a_downloaded_verdict_are_added_once(nights: Nights) -> 
     for _ in range(2):
         json_answer("accept", "--all", "--from", "downloaded.json", "--reason", reason, "--until", "2099-01-01")
     assert [(one.reason, str(one.until)) for one in read_accepted(FILE)] == [("a", "None"), (reason, "2099-01-01")]
-    assert FILE.read_text() == "\ufeff# Ours.\n" + ENTRY
+    assert FILE.read_text().startswith("\ufeff# Ours.\n" + ENTRY)
+    assert (b"\n" in FILE.read_bytes().replace(b"\r\n", b""), Path(FOLDER).exists()) == (False, False)
     assert nights.night(True)["releasable"]
 
 

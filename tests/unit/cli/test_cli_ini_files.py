@@ -13,7 +13,7 @@ from command_line import call, json_answer
 from nomad_testkit import targets
 from nomad_testkit.amis import build
 from nomad_testkit.cli import doctor, options, sweep
-from nomad_testkit.errors import Ec2Error
+from nomad_testkit.errors import Ec2Error, UsageError
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -47,7 +47,7 @@ def test_a_command_reads_the_file(
     command: str, name: str, text: str, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def stop(settings: Settings, *_: object, **__: object) -> None:
-        raise Ec2Error(f"{settings.source('egress')}, {settings.keep}")
+        raise UsageError(f"{settings.source('egress')}, {settings.keep}")
 
     for owner, function in ((targets, "open_target"), (EmbeddedTarget, "open"), (doctor, "findings")):
         monkeypatch.setattr(owner, function, stop)
