@@ -99,7 +99,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("amis/cached_releases.py", "cached_releases"): [
         ("CachedReleases._agent", "_was_never_released(name, version)", "False")
     ],
-    ("nightly/review/mistyped.py", "cli_review"): [
+    ("nightly/review/mistyped.py", "cli_review::test_a_fault_of_the_branch_replaces_the_last_verdict"): [
         ("is_mistyped", "if any(", "if False and any("),
         ("is_mistyped", "except TestkitError:\n        return False", "except TestkitError:\n        return True"),
     ],
