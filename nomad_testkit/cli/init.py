@@ -49,9 +49,9 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     If FOLDER has Terraform or Packer files for AWS and --example is not given, the command writes a pytest.ini that
     points to them, values for their required variables, a workflow that runs `nomad-testkit nightly`, and one that runs
     `nomad-testkit review` on pull or merge requests. It waives Packer's key and the machine id if the template leaves
-    them in the AMI. It then lists the obstacles to the first night, with the lines to
-    paste, and the errors of `packer validate` and of a `tofu plan` against the embedded EC2, if this machine can run
-    them. Run it again to see those that remain, or to add a missing review. Obstacles do not change the exit code.
+    them in the AMI. It then lists the obstacles to the first night, with the lines to paste, and the errors of
+    `packer validate` and of a `tofu plan` against the embedded EC2, if this machine can run them. Run it again to see
+    those that remain, or to add a missing review. Obstacles do not change the exit code.
 
     Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
     one server and two clients.
