@@ -20,7 +20,6 @@ from nomad_testkit.results.accepted_file import accepted_file, add_accepted
 from nomad_testkit.results.result import FACT, id_of
 
 WARNINGS = ["acls-disabled", "gossip-unencrypted", "imdsv1", "no-drain", "single-server", "tls-disabled"]
-JOBS_NOT_RECORDED = "the team's jobs: the baseline is of an earlier release, which did not record that"
 
 
 def junit(runner: Runner, path: str) -> list[ET.Element]:
@@ -59,7 +58,7 @@ def test_a_green_night_follows_one_of_the_last_release(runner: Runner, tmp_path:
     assert [one["state"] for one in again["acceptances"]] == ["used"]
     assert "the name of old-name.service" in str(again["changes"])
     assert (again["from_ami"], again["losses"]) == (good["ami"], [])
-    assert again["not_compared"] == [JOBS_NOT_RECORDED]
+    assert again["not_compared"] == []
     assert "Client.Reserved.MemoryMB" in str(again["changes"])
     assert (warnings(runner), stored(runner)) == (WARNINGS, {again["ami"]})
     outcomes = {one["subject"]: one["outcome"] for one in again["results"]}
