@@ -63,10 +63,11 @@ def test_a_green_night_follows_one_of_the_last_release(runner: Runner, tmp_path:
     assert (warnings(runner), stored(runner)) == (WARNINGS, {again["ami"]})
     outcomes = {one["subject"]: one["outcome"] for one in again["results"]}
     assert outcomes[UPGRADE] == outcomes["test_ours.py::test_one_client"] == "passed"
-    of_views = [one for one in again["changes"] if one["group"] in ("the AMI", "the configuration")]
+    # The AMI may differ too, since each release makes its own base image.
+    of_views = [one for one in again["changes"] if one["group"] == "the configuration"]
     assert {one["key"] for one in of_views} == {"a part of user_data"}
     assert harmless in of_views[0]["new"]
-    assert re.search(r"reserved\.memory .*128", again["changed"][0])
+    assert any(re.search(r"reserved\.memory .*128", line) for line in again["changed"])
 
 
 @pytest.mark.extensive
