@@ -9,8 +9,10 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, Generic, ParamSpec, TypeVar, overload
+from functools import wraps
+from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, TypeVar, overload
 
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
 
@@ -31,11 +33,46 @@ class Ok(Generic[T]):
     value: T
 
 
-class _Negative:
-    """What Pending and Broken have in common."""
+_deciding: ContextVar[object] = ContextVar("deciding", default=None)
+"""Identifies the running call of a function that `decides`."""
 
-    __slots__ = ()
+
+def decides(function: Callable[P, T]) -> Callable[P, T]:
+    """Wrap a probe or a judge, so that a Pending or Broken is true inside the call that creates it.
+
+    There it stands for a problem that was found: ``return problem or Ok(...)`` must not turn it into a pass.
+    """
+
+    @wraps(function)
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        __tracebackhide__ = True
+        token = _deciding.set(object())
+        try:
+            return function(*args, **kwargs)
+        finally:
+            _deciding.reset(token)
+
+    return call
+
+
+class _Negative:
+    """What Pending and Broken have in common. Both are false, so that asserting one fails; but see `decides`."""
+
+    __slots__ = ("_made_in",)
     cause: Cause | tuple[Cause, ...] | None
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "_made_in", _deciding.get())
+
+    if TYPE_CHECKING:  # so that mypy reports `if problem:`
+
+        def __bool__(self) -> Literal[False]: ...
+
+    else:
+
+        def __bool__(self) -> bool:
+            made_in = getattr(self, "_made_in", None)
+            return made_in is not None and made_in is _deciding.get()
 
     @property
     def causes(self) -> tuple[Cause, ...]:
@@ -59,6 +96,15 @@ class Broken(_Negative):
     reason: str
     cause: Cause | tuple[Cause, ...] | None = field(default=None, compare=False, repr=False)
     """Why, as a value; the error of the wait has it."""
+
+
+def either(problem: Pending | Broken | None, otherwise: T) -> Pending | Broken | T:
+    """Return a problem if there is one. ``or`` would drop it, since it is false.
+
+    >>> either(Pending("no leader"), Ok("fine"))
+    Pending(seen='no leader')
+    """
+    return otherwise if problem is None else problem
 
 
 def causes_in(answers: Iterable[Pending | Broken]) -> tuple[Cause, ...]:
@@ -269,7 +315,7 @@ def deadline_of(within: float | Deadline) -> Deadline:
 def _ask(what: str, probe: Callable[[], object]) -> Ok[Any] | Pending | Broken:
     __tracebackhide__ = True
     try:
-        value = probe()
+        value = decides(probe)()
     except JobError as error:
         if not error.is_transient:
             raise

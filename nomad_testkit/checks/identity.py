@@ -54,7 +54,7 @@ class OwnNodeIds(Check[tuple[Answer[Mapping[str, str]], ...]]):
 
     def judge(self, observed: tuple[Answer[Mapping[str, str]], ...]) -> Verdict:
         """Look for equal ids; they are Broken, since an agent never changes its own."""
-        if same := node_ids.shared({str(answer.host): answer.value for answer in observed}):
+        if (same := node_ids.shared({str(answer.host): answer.value for answer in observed})) is not None:
             return same
         unread = [
             f"{one.host}: found no {kind} node id" for one in observed for kind in one.value if not one.value[kind]

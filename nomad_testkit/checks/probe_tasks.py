@@ -21,7 +21,7 @@ from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.errors import AgentApiError, Cause
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import DRIVERS, Kind, Probe, pinned_job, probe_clients
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, either
 
 STARTS = 180.0
 """Seconds that tasks may take to start on a busy machine."""
@@ -100,7 +100,7 @@ def started(
                 states[probe.name] = task_state(cluster, host, job, own, goal)
             return next((state for state in states.values() if isinstance(state, Pending)), None)
 
-        unanswered = settled(look, within) or Pending("")
+        unanswered = either(settled(look, within), Pending(""))
         tasks = []
         for host, probe in probes:
             state = states.get(probe.name, unanswered)
@@ -119,7 +119,7 @@ def task_state(
     if len(failed) > 1 and all(one.status != goal for one in wanted):
         wanted = failed  # Nomad may replace each so quickly that the newest is always pending
     if not wanted:
-        return _without_scheduler(cluster, job) or Pending("it is not placed")
+        return either(_without_scheduler(cluster, job), Pending("it is not placed"))
     newest = max(wanted, key=lambda one: one.created)
     if newest.status == goal:
         return Ok(newest.id)

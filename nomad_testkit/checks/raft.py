@@ -12,7 +12,7 @@ from nomad_testkit.checks.per_agent import PerAgentCheck, in_agents, servers_of
 from nomad_testkit.cluster.check import Answer, ClusterView, HostRef, Verdict, ask_every, host_refs, is_shared
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, Cause, HostError, WaitTimeout
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, either, wait_until
 
 LEASE_SECONDS = 2.0
 """How long two servers may claim to lead: four times the lease, after which a leader without a majority steps down."""
@@ -174,7 +174,7 @@ class RaftPeers(_RaftCheck):
         # Raft clusters that were bootstrapped separately never merge, although gossip joins them.
         if parted := split(view):
             return Broken(parted, Cause("cluster-split", view.agent))
-        if stale := out_of_date(view):
+        if (stale := out_of_date(view)) is not None:
             return stale
         if len(view.servers) != self.count:
             return Pending(f"the cluster has {len(view.servers)} {view.agent} servers: {_list(view.servers)}")
@@ -215,7 +215,7 @@ class NotSplit(_RaftCheck):
         outside = [answer for answer in view.peers if view.address(answer.host) not in answer.value]
         if outside:
             return Pending(f"{view.agent}: " + "; ".join(_sees(view, answer) for answer in outside))
-        return out_of_date(view) or Ok(f"{view.agent} is one cluster")
+        return either(out_of_date(view), Ok(f"{view.agent} is one cluster"))
 
 
 @dataclass(frozen=True)

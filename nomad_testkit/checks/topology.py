@@ -114,6 +114,6 @@ class SeparateServers(Check[tuple[RaftView, ...]]):
         for view, peers in zip(observed, (consul, nomad), strict=True):
             if not peers:
                 return Pending(f"no {view.agent} server has peers yet")
-            if stale := out_of_date(view):
+            if (stale := out_of_date(view)) is not None:
                 return stale
         return Ok(f"{len(consul)} Consul peers and {len(nomad)} Nomad peers have no host in common")

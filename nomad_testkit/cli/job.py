@@ -33,7 +33,7 @@ from nomad_testkit.jobs.owner import SUBMITTED
 from nomad_testkit.jobs.task_output import note_failed_tasks
 from nomad_testkit.jobs.versions import submitted_version
 from nomad_testkit.redaction import redact
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, either, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -312,10 +312,10 @@ def _await(submitted: Job, version: int, deadline: Deadline, run: Run, cluster: 
         state = _state(run, cluster, submitted)
         growth = cluster.growth() if lacks_room(state.decisive) else ""
         verdict = judge_state(state, goal, asked_version=version, growth=growth, has_consul=has_consul)
+        if not isinstance(verdict, Ok):
+            return verdict
         # Tasks that fail soon after their start run for a moment, too.
-        return (
-            _still_deploying(state, partial(_faults, cluster, submitted)) if isinstance(verdict, Ok) else None
-        ) or verdict
+        return either(_still_deploying(state, partial(_faults, cluster, submitted)), verdict)
 
     def tell(seen: str) -> None:
         say(with_names(seen, cluster.names))

@@ -28,7 +28,7 @@ def explain_by_hosts(error: TestkitError, find: Callable[[], Sequence[Host]], ta
             host.rename(names[host.instance_id])
         with ThreadPoolExecutor(_THREADS) as pool:
             failures = dict(zip(hosts, pool.map(user_data_failure, hosts[:_THREADS]), strict=False))
-        if failed := [(host, failure) for host, failure in failures.items() if failure]:
+        if failed := [(host, failure) for host, failure in failures.items() if failure is not None]:
             host, first = failed[0]
             error.cause = f"{host.name}: {first.reason}; then {headline(error)}"
             error.causes = named(causes_in(failure for _, failure in failed), names)

@@ -31,7 +31,7 @@ from nomad_testkit.provision.base import Provisioner
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
 from nomad_testkit.targets.base import Target, as_target, find_instances
 from nomad_testkit.targets.network import Instance
-from nomad_testkit.wait import Broken, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Ok, Pending, either, wait_until
 
 T = TypeVar("T")
 
@@ -109,7 +109,7 @@ class Readiness:
 
         def probe() -> Ok[list[Host]] | Pending | Broken:
             running = len(hosts) >= max(sum(expected.values()), len(self._found))
-            if ended := self._look(all_running=running):
+            if (ended := self._look(all_running=running)) is not None:
                 return ended
             found = self._found
             for instance in found:
@@ -193,9 +193,12 @@ class Readiness:
         """Wait for a probe while no host fails. Raise BrokenError or WaitTimeout, with the logs of the stuck hosts."""
 
         def look() -> Ok[T] | Pending | Broken:
-            answer = self.watch.broken or (self._look() if name != HOSTS_UP else None) or probe()
+            broken = self.watch.broken
+            if broken is None and name != HOSTS_UP:
+                broken = self._look()
+            answer = probe() if broken is None else broken
             # A merger is the cause of whatever else has failed.
-            return self._merged(now=not isinstance(answer, Pending)) or answer
+            return either(self._merged(now=not isinstance(answer, Pending)), answer)
 
         def guarded() -> Ok[T] | Pending | Broken:
             answer = probe_aws(look)
@@ -211,7 +214,7 @@ class Readiness:
             for host in self._hosts:
                 host.rename(names[host.instance_id])  # for the evidence
             # A Broken result already says where and why.
-            stuck = "" if self.watch.broken else stuck_hosts(self._stuck(names), self.target)
+            stuck = stuck_hosts(self._stuck(names), self.target) if self.watch.broken is None else ""
             explained_error = type(error)(with_names(f"{error}{explain()}{stuck}", names))
             explained_error.causes = named(error.causes, names)
             explained_error.cause = with_names(brief(error.cause), names)

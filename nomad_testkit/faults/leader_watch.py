@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import groupby
 
@@ -15,6 +14,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, CheckFailed
 from nomad_testkit.events import CheckEvent, emit
+from nomad_testkit.slips import with_block
 
 INTERVAL = 0.5
 """Seconds between two requests to the same server."""
@@ -117,7 +117,7 @@ class LeaderWatch:
         self._stop.set()
 
 
-@contextmanager
+@with_block
 def watching_leaders(cluster: Cluster) -> Iterator[LeaderWatch]:
     """Watch the agents' leaders during a `with` block. Raises CheckFailed if two ever led at the same time.
 

@@ -10,7 +10,6 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
@@ -22,6 +21,7 @@ from nomad_testkit.errors import AgentApiError, CheckFailed, Lacking, UsageError
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, pending_on, wait_until
 
 INTERVAL = 0.05
@@ -264,7 +264,7 @@ class Workload:
             self._failed.append(error)
 
 
-@contextmanager
+@with_block
 def writing(cluster: Cluster) -> Iterator[Workload]:
     """Write to a register in Consul's KV and one in Nomad's variables during a `with` block.
 

@@ -168,13 +168,15 @@ class Joining:
 
         def look() -> Verdict:
             up = [host for host in self.hosts if self._watch.is_up(host)]
-            return self._watch.broken or obstacles.applied_to(probe_aws(probe), up)
+            if (broken := self._watch.broken) is not None:
+                return broken
+            return obstacles.applied_to(probe_aws(probe), up)
 
         try:
             wait_until(what, look, deadline=self._deadline, interval=interval)
         except (BrokenError, WaitTimeout) as error:
             logs = ""
-            if self.hosts and not self._watch.broken:  # a host that has failed has told why
+            if self.hosts and self._watch.broken is None:  # a host that has failed has told why
                 logs = stuck_hosts([(host.name, host) for host in self.hosts], as_target(self._cluster.target))
             causes = named(error.causes, {host.instance_id: host.name for host in self.hosts})
             raise DeployError(f"{error.seen}{logs}{explained(self._cluster)}").with_causes(causes) from None

@@ -14,6 +14,7 @@ from recording_host import RecordingHost
 from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.faults import Fault, Faults
 from nomad_testkit.faults.linearizability import Done, FaultStep, check_kv, kv_clients, sequence
+from nomad_testkit.slips import collected_blocks
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 QUICK = {"pause": 0.0, "lasts": 0.0}
@@ -55,7 +56,8 @@ class Lab:
 
     def __getattr__(self, name: str) -> Any:
         def make(*args: Any, **how: Any) -> Fault:
-            real: Fault = getattr(Faults(self.cluster), name)(*args, **how)
+            with collected_blocks():  # only its description is used
+                real: Fault = getattr(Faults(self.cluster), name)(*args, **how)
             self.lines.append(real.what)
             return Fault(real.what, lambda repairs: repairs.add("undo", lambda: self.lines.append("undone")))
 

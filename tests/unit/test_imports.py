@@ -18,7 +18,7 @@ PACKAGE = Path(nomad_testkit.__file__).parent
 # Each name may import only names above it, or to its left. A name stands for a module or for a folder of modules, and
 # those may import each other.
 LAYERS = """
-    errors extensions programs safe_signals words bundled_suites
+    errors extensions programs safe_signals words bundled_suites slips
     wait files hcl events redaction
     old_names interrupts ssh settings substitutions
     results

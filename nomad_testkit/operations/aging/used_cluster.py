@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -23,6 +23,7 @@ from nomad_testkit.operations.aging.objects import STOPPED_JOB, Objects, StateKe
 from nomad_testkit.operations.aging.snapshots import PATIENCE_SECONDS, advance_index, raft_index, write_snapshots
 from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.operations.upgrades import warn_of_skipped_versions
+from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Ok, Pending
 
 logger = logging.getLogger(__name__)
@@ -175,7 +176,7 @@ def _age(cluster: Cluster, agent: AgentName, objects: Objects, within: float) ->
     return _Before(agent, objects, _versions(cluster, agent), advanced)
 
 
-@contextmanager
+@with_block
 def aged(cluster: Cluster, *, within: float = WITHIN) -> Iterator[Aged]:
     """Give a cluster the state of a used one, in snapshots that the servers which the block starts have to load.
 

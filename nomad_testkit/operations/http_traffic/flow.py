@@ -26,6 +26,7 @@ from nomad_testkit.operations.http_traffic.routes import Routes
 from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, Outcome, Request
 from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.results.result import CHECK, FAILED, Result
+from nomad_testkit.slips import with_block
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, pending_if_transient, pending_on, wait_until
 
@@ -297,7 +298,7 @@ class Traffic:
         return name if name == instance_id else f"{name} ({instance_id})"
 
 
-@contextmanager
+@with_block
 def traffic(
     cluster: Cluster,
     service: str,

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
 
 from nomad_testkit.checks import AllocationsRunning, ServiceHealthy
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.operations.health import WITHIN
+from nomad_testkit.slips import with_block
 
 
-@contextmanager
+@with_block
 def sample_service(
     cluster: Cluster,
     *,

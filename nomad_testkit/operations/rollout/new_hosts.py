@@ -37,7 +37,8 @@ class _Launches:
             return Broken(f"{self._group} has terminated {', '.join(ended)}", Cause("host-ended"))
         if len(self._joining.hosts) < self._count:
             self._add_running(states)
-            return self._stopped(states) or self._still_launching(states)
+            stopped = self._stopped(states)
+            return self._still_launching(states) if stopped is None else stopped
         verdict = self._joining.verdict()
         if not isinstance(verdict, Ok):
             return verdict

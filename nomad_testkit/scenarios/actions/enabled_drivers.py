@@ -44,7 +44,7 @@ def require_enabled_drivers(cluster: Cluster, *, within: float = FINGERPRINT_SEC
             return next((one.outcome for one in results if isinstance(one.outcome, Pending)), None)
 
         failure = settled(look, within)
-        return results or ([Action(host, "drivers", failure)] if failure else [])
+        return results or ([] if failure is None else [Action(host, "drivers", failure)])
 
     trial.conclude(at_once(cluster.nomad_clients, observe), needs="a client with a driver")
 

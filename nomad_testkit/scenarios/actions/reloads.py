@@ -110,14 +110,14 @@ class _Reload:
         if self._facts["CanReload"] != "yes":
             return NotLookedAt("ExecReload in the agent's unit")
         logs_signal = self._logs_signal(config)
-        if failure := self._reload(await_signal=logs_signal):
+        if (failure := self._reload(await_signal=logs_signal)) is not None:
             return failure
         # Neither agent logs the end of a reload. Consul's API returns the error of one; Nomad handles signals in turn,
         # so it has finished the first reload once it logs a second.
         failure = self._reload_by_api() if self._agent == "consul" else self._reload(await_signal=logs_signal)
-        if failure:
+        if failure is not None:
             return failure
-        if silent := settled(self._responds):
+        if (silent := settled(self._responds)) is not None:
             return silent
         log = self._log()
         if errors := reload_errors(log):

@@ -52,7 +52,7 @@ def try_writes_without_token(cluster: Cluster) -> None:
 
     def write(place: tuple[Host, AgentName]) -> Iterator[Action]:
         host, agent = place
-        if outcome := settled(lambda: _try_at(host, agent)):
+        if (outcome := settled(lambda: _try_at(host, agent))) is not None:
             yield Action(host, f"write to {agent} without a token", outcome)
 
     trial.conclude(at_once(every_agent(cluster), write), needs="an agent with ACLs enabled")
@@ -132,7 +132,7 @@ def _send(api: AgentClient, write: _Write, token: str) -> str:
         raise
     undo = write.undo.format(**response.json()) if "{ID}" in write.undo else write.undo
     left = settled(lambda: _undo(api, undo, token), 10) if undo else None
-    return f"{write.what} (not undone: {left.seen})" if left else write.what
+    return write.what if left is None else f"{write.what} (not undone: {left.seen})"
 
 
 def _undo(api: AgentClient, request: str, token: str) -> Pending | None:

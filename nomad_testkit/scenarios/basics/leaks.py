@@ -62,7 +62,7 @@ def try_reading_secrets(
         public = _readable_by_nobody(client.host, readable)
         if private := [file for file in readable if file not in public]:
             overridden[client.host] = private
-        if failure := judge(probe.driver, known, environment, public):
+        if (failure := judge(probe.driver, known, environment, public)) is not None:
             raise Stopped(failure)
         return f"its environment has none of {len(known)} secrets"
 

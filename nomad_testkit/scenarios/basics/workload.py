@@ -130,7 +130,9 @@ class Workload:
         except AgentApiError as error:
             refusal = " ".join(error.message.split())
         status = task.allocation.status
-        if failure := fate(task, status, main_pids(processes_of(self.host, self.job), task.allocation.id)):
+        if (
+            failure := fate(task, status, main_pids(processes_of(self.host, self.job), task.allocation.id))
+        ) is not None:
             return [failure]
         if refusal:
             unknown = _failure(ORPHANED, task, f"is an orphan that its client cannot signal ({refusal})")

@@ -167,7 +167,7 @@ class VirtualClient:
         name = self.progress.instance_id
         facts = find_instances(as_target(self.cluster.target).client("ec2"), ids=[name])[name]
         state = facts["State"]["Name"]
-        if broken := self.progress.look(facts.get("PrivateIpAddress", "")):
+        if (broken := self.progress.look(facts.get("PrivateIpAddress", ""))) is not None:
             return broken
         if state == "pending":
             return Pending("its disk is being made")
@@ -216,7 +216,7 @@ class VirtualClient:
         with step(cluster, f"reboot {host}", host), self._explained("did not come back from a reboot"):
             as_target(cluster.target).client("ec2").reboot_instances(InstanceIds=[host.instance_id])
             wait_until("its next boot", probe, deadline=Deadline.after(seconds), interval=_INTERVAL)
-            if failure := failure_of(cluster, host, expected, seconds):
+            if (failure := failure_of(cluster, host, expected, seconds)) is not None:
                 raise CheckFailed(failure.reason).with_causes(failure.causes)
 
     def _joined_host(self) -> Host:

@@ -105,7 +105,7 @@ def fatal(console: str, screen: str, *, kernel: str) -> Broken | None:
     if not may_fall_back:
         judged.append(latest)
     for text in judged:
-        if found := _fatal_in(text.splitlines(), kernel):
+        if (found := _fatal_in(text.splitlines(), kernel)) is not None:
             return found
     if boots(console) > MOST_BOOTS:
         last = "\n".join(f"    {line}" for line in previous.strip().splitlines()[-_MOST_CLUES:])

@@ -48,7 +48,7 @@ class BootProgress:
         if console.boots(serial) != self.boots:
             self.boots, self.is_over = console.boots(serial), False
             self._without_address = self._without_sshd = 0
-        if found := console.fatal(serial, screen, kernel=self._kernel):
+        if (found := console.fatal(serial, screen, kernel=self._kernel)) is not None:
             return found
         self._at_menu = self._at_menu + 1 if console.waits_at_menu(serial, screen) else 0
         if self._at_menu >= _LOOKS_AT_MENU:

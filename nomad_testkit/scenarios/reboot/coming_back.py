@@ -36,7 +36,7 @@ from nomad_testkit.errors import AgentApiError, BrokenError, Cause, CheckFailed,
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.jobs.probes import DRIVERS, Probe, pinned_job
 from nomad_testkit.redaction import redact
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, either, wait_until
 
 _INTERVAL = 0.5
 
@@ -88,11 +88,13 @@ def failure_of(cluster: Cluster, host: Host, expected: Expected, within: float) 
 
 
 def _look(cluster: Cluster, host: Host, expected: Expected) -> Ok[None] | Pending | Broken:
-    if broken := _other_identity(host, expected) or _crashing(cluster, host):
+    if (broken := _other_identity(host, expected)) is not None:
+        return broken
+    if (broken := _crashing(cluster, host)) is not None:
         return broken
     response = response_of(cluster, nodes_of(cluster), host)
     if isinstance(response, Broken):  # systemd has given the agent up since it was asked above
-        return _crashing(cluster, host) or response
+        return either(_crashing(cluster, host), response)
     if isinstance(response, Pending) and not has_booted(host):
         return Pending(f"{_awaited(host)}; {response.seen}", response.cause)
     if not isinstance(response, Ok):

@@ -97,7 +97,7 @@ def _reboot(cluster: Cluster, hosts: Sequence[Host], within: float) -> None:
     """Reboot those of some hosts that work, and raise CheckFailed for them and for the others."""
     broken = _failures(cluster, dict.fromkeys(hosts, Expected(frozenset())), within)
     failures = {f"{host} is broken before its reboot": why for host, why in broken.items()}
-    before = {host: Expected.of(cluster, host) for host in hosts if not broken[host]}
+    before = {host: Expected.of(cluster, host) for host in hosts if broken[host] is None}
     try:
         with Repairs() as repairs:
             for host in (host for host in before if host in cluster.nomad_clients):
@@ -118,12 +118,12 @@ def _failures(cluster: Cluster, expected: Mapping[Host, Expected], within: float
     with ThreadPoolExecutor(len(expected) or 1, thread_name_prefix="nomad-testkit-reboot") as pool:
         found = pool.map(lambda host: failure_of(cluster, host, expected[host], within), expected)
         failures = dict(zip(expected, found, strict=True))
-    cluster.disturbances.reported.update(host.instance_id for host, why in failures.items() if why)
+    cluster.disturbances.reported.update(host.instance_id for host, why in failures.items() if why is not None)
     return failures
 
 
 def _raise(failures: Mapping[str, Broken | None]) -> None:
-    if failed := {what: why for what, why in failures.items() if why}:
+    if failed := {what: why for what, why in failures.items() if why is not None}:
         lines = [f"{what}: {why.reason}" for what, why in failed.items()]
         raise CheckFailed("\n".join(lines)).with_causes(causes_in(failed.values()))
 

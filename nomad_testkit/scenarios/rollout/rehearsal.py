@@ -24,6 +24,7 @@ from nomad_testkit.checks.probe_tasks import drivers_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.errors import AgentApiError, CheckFailed, WaitTimeout
@@ -45,6 +46,7 @@ from nomad_testkit.scenarios.jobs.proof import SETTLE
 from nomad_testkit.scenarios.jobs.sources import JobFile, read_jobs
 from nomad_testkit.scenarios.jobs.submission import present_jobs
 from nomad_testkit.scenarios.jobs.verdicts import ROLLOUT, ProvedJobs
+from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
@@ -422,7 +424,8 @@ def _strangers(cluster: Cluster) -> frozenset[str]:
     return members - {host.instance_id for host in cluster.hosts}
 
 
-@contextmanager
+@changes_hosts
+@with_block
 def rehearsal(
     cluster: Cluster,
     *,

@@ -63,7 +63,7 @@ def test_a_failing_agent_counts_after_the_user_data(
     watch.add(host)
     eventually("a verdict", lambda: watch.broken or len(polls) > 3 * host_watch.CRASHES)
     watch.stop()
-    assert ("invalid config key telemetry.old" in str(watch.broken), bool(watch.broken)) == (broken, broken)
+    assert ("invalid config key telemetry.old" in str(watch.broken), watch.broken is not None) == (broken, broken)
 
 
 @pytest.mark.parametrize(("hosts", "seconds"), [(1, 3), (9, 3), (45, 15), (500, 30)])

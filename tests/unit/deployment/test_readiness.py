@@ -127,7 +127,7 @@ def test_instances_that_run_are_not_asked_after_on_every_attempt(
     monkeypatch.setattr(readiness, "wait_until", partial(wait_until, interval=0.001, longest=0.001))
     boot = Boot("a cluster", Deadline.after(600), say=lambda line: None)
     with Readiness(provisioner(MagicMock(), instances), boot, Roles((), (), ()), host_of) as wait_for:
-        wait_for.watch = Mock(broken="", is_up=lambda host: len(asked) > 1 and next(attempts), slowdown=lambda: 1)
+        wait_for.watch = Mock(broken=None, is_up=lambda host: len(asked) > 1 and next(attempts), slowdown=lambda: 1)
         with pytest.raises(BrokenError, match=broken) if broken else nullcontext():
             hosts = wait_for.await_hosts({"clients": 2})
             assert [host.instance_id for host in hosts] == ["i-1", "i-2"]

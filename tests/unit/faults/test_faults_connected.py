@@ -61,6 +61,7 @@ def test_what_only_a_clouds_api_undoes_is_always_refused(disturb: Callable[[Clus
     assert [host.commands for host in hosts] == [[], []]
 
 
+@pytest.mark.filterwarnings("ignore:.*no `with` block has entered it")
 def test_what_ssh_can_undo_is_made_if_it_is_allowed(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, _ = connected(allows_faults=True)
     assert Faults(cluster).kill("nomad", cluster.hosts[0]).what == "kill nomad on i-1"

@@ -94,6 +94,7 @@ def test_every_fault_there_is_is_in_the_table() -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.filterwarnings("ignore:.*no `with` block has entered it")
 def test_another_process_finds_what_undoes_it(
     kind: str, faults: Faults, hosts: list[RecordingHost], cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -61,6 +61,7 @@ STARTING = {
 
 
 @pytest.mark.parametrize("name", STARTING)
+@pytest.mark.filterwarnings("ignore:.*no `with` block has entered it")
 def test_an_agent_that_is_starting_is_stopped_once_it_has_a_process(name: str) -> None:
     states, answers = STARTING[name]
     host = ChangingHost(states, answers)
@@ -95,6 +96,7 @@ def test_a_disk_is_replaced_once_a_starting_agent_has_a_process() -> None:
     assert f"saw {JOINING}" in host.commands[:asked]
 
 
+@pytest.mark.filterwarnings("ignore:.*no `with` block has entered it")
 def test_a_time_daemon_that_is_starting_is_stopped_too() -> None:
     states = "activating\n" + "inactive\n" * 4 + "active\n"
     answers = {"systemd-detect-virt": "none\n", "date +%s.%N": f"{time.time()}\n", "systemctl is-active": states}

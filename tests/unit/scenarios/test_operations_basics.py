@@ -36,7 +36,7 @@ TOKEN = "11111111-2222-4333-8444-555555555555"
 )
 def test_a_task_is_adopted_only_with_its_one_process(status: str, pids: list[int], kind: str | None) -> None:
     failure = fate(Running("exec", MagicMock(), 7), status, pids)
-    assert (failure and failure.causes[0].key) == (kind and (kind, "exec"))
+    assert (None if failure is None else failure.causes[0].key) == (kind and (kind, "exec"))
 
 
 @pytest.mark.parametrize(
@@ -111,8 +111,9 @@ def test_a_job_fails_at_once_if_no_server_schedules_its_type(workers: list[tuple
     cluster = MagicMock(nomad_servers=[MagicMock(**{"nomad.get.return_value": config}) for config in configs])
     job = MagicMock(**{"evaluations.return_value": [{"Type": "sysbatch", "Status": "pending"}]})
     failure = probe_tasks._without_scheduler(cluster, job)
-    assert (failure.causes[0].key if failure else None) == (("scheduler-missing", "sysbatch") if is_missing else None)
-    assert not failure or ("num_schedulers" in failure.causes[0].remedy) == (workers[0][0] == 0)
+    key = None if failure is None else failure.causes[0].key
+    assert key == (("scheduler-missing", "sysbatch") if is_missing else None)
+    assert failure is None or ("num_schedulers" in failure.causes[0].remedy) == (workers[0][0] == 0)
 
 
 def refusing(status: int) -> Callable[[], str]:
