@@ -8,7 +8,8 @@ from datetime import datetime
 from typing import Any, Self
 
 from nomad_testkit.jobs.intended_exits import IntendedExits, intended_exits
-from nomad_testkit.jobs.task_events import last_event
+from nomad_testkit.jobs.task_events import last_event, why_unfinished
+from nomad_testkit.jobs.task_runs import main_tasks
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,8 @@ class ParsedAllocation:
     hits_embedded_limit: bool = False
     """Whether a task needs something that hosts of the embedded target cannot provide."""
     intended_exits: IntendedExits = field(default_factory=IntendedExits)
+    unfinished: tuple[str, ...] = ()
+    """In a batch job, the main tasks that have not exited with 0 by themselves, although Nomad calls it complete."""
 
     @classmethod
     def parse(cls, alloc: Mapping[str, Any], group: Mapping[str, Any] | None = None, *, finite: bool = False) -> Self:
@@ -57,6 +60,7 @@ class ParsedAllocation:
         tracked = (alloc.get("RescheduleTracker") or {}).get("Events") or ()
         states: Mapping[str, Mapping[str, Any]] = alloc.get("TaskStates") or {}
         restarted = [state for state in states.values() if state.get("Restarts") or tracked]
+        has_ended = finite and alloc["ClientStatus"] == "complete" and alloc["DesiredStatus"] == "run"
         return cls(
             id=str(alloc["ID"]),
             name=str(alloc["Name"]),
@@ -76,6 +80,7 @@ class ParsedAllocation:
             node_id=str(alloc.get("NodeID", "")),
             created_at=int(alloc.get("CreateTime") or 0),
             intended_exits=intended_exits(states, group or {}),
+            unfinished=tuple(_unfinished(states, group or {})) if has_ended else (),
         )
 
     @property
@@ -86,7 +91,7 @@ class ParsedAllocation:
     @property
     def complete(self) -> bool:
         """Whether it has done its work: Nomad calls one complete, too, that it has stopped before its end."""
-        return self.desired == "run" and self.status == "complete"
+        return self.desired == "run" and self.status == "complete" and not self.unfinished
 
     @property
     def troubled(self) -> bool:
@@ -100,6 +105,7 @@ class ParsedAllocation:
         text += f", restarted {_times(self.restarts)}" if self.restarts else ""
         text += f", replaced {_times(len(self.replaced_at))} after a failure" if self.replaced_at else ""
         text += f", but {' and '.join(self.idle)}" if self.idle and self.status == "running" else ""
+        text += f", but {' and '.join(self.unfinished)}" if self.unfinished else ""
         explained = self.idle or self.restarts or self.status in ("pending", "failed")
         return f"{text}: {self.event}" if self.event and explained else text
 
@@ -121,6 +127,12 @@ def _idle(states: Mapping[str, Mapping[str, Any]], hooks: Mapping[str, str], *, 
             continue
         seen = "has failed" if state.get("Failed") else f"is {state.get('State')}"
         yield f"its {hook or 'main'} task {name} {seen}"
+
+
+def _unfinished(states: Mapping[str, Mapping[str, Any]], group: Mapping[str, Any]) -> Iterator[str]:
+    for name in main_tasks(group.get("Tasks") or ()):
+        if why := why_unfinished(states.get(name) or {}):
+            yield f"its task {name} {why}"
 
 
 def _seconds(time: str | None) -> float:

@@ -10,8 +10,15 @@ from typing import ClassVar
 from nomad_testkit.agents.agent import AgentName, serf_status
 from nomad_testkit.checks.job_state import JobState
 from nomad_testkit.checks.per_agent import agents_of, servers_of
-from nomad_testkit.checks.scheduling import JobCheck, JobView, judge_running, on_hosts
-from nomad_testkit.cluster.check import UNNAMED, Answer, Check, ClusterView, Unanswered, Verdict, ask_every
+from nomad_testkit.checks.scheduling import (
+    JobCheck,
+    JobView,
+    awaits_scheduler,
+    judge_placement,
+    judge_running,
+    on_hosts,
+)
+from nomad_testkit.cluster.check import UNNAMED, Answer, Check, ClusterView, Unanswered, Verdict, ask_every, seen_in
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError
@@ -290,7 +297,8 @@ class SameNodes(Check[NodeIds]):
 class DeploymentSucceeds(JobCheck):
     """The deployment of a job's current version, or the one with an id, is successful according to every server.
 
-    One that failed, was cancelled or is paused is Broken, and so is one whose canaries await promotion.
+    One that failed, was cancelled or is paused is Broken, and so is one whose canaries await promotion, or with a group
+    that cannot be placed.
 
     >>> require(cluster, DeploymentSucceeds(job), within=120)  # doctest: +SKIP
     """
@@ -324,6 +332,11 @@ class DeploymentSucceeds(JobCheck):
                     return Broken(hopeless[-1] + _troubles(answer.value, state))
             elif why := why_it_waits([state], state.version, [alloc.id for alloc in answer.value.running]):
                 hopeless.append(why)
+            elif (unplaced := _unplaced(observed, answer.value, state)) is not None:
+                waiting.append(f"{answer.host}: it {seen_in(unplaced)}")
+                if isinstance(unplaced, Broken):
+                    hopeless.append(f"{observed.job_id} {unplaced.reason}")
+                continue
             if state.status != "successful":
                 waiting.append(f"{answer.host}: {state.status}: {state.description}")
         if not waiting:
@@ -334,6 +347,13 @@ class DeploymentSucceeds(JobCheck):
         if len(hopeless) == len(observed.answers):
             return Broken(hopeless[0] + troubles)
         return Pending("; ".join(waiting) + troubles)
+
+
+def _unplaced(view: JobView, state: JobState, deployment: Deployment) -> Pending | Broken | None:
+    """Judge what a running deployment has found no client for."""
+    if not deployment.goes_on or deployment.version != state.version or awaits_scheduler(state):
+        return None
+    return judge_placement(state, growth=view.growth, has_consul=view.has_consul)
 
 
 def _troubles(state: JobState, deployment: Deployment | None) -> str:

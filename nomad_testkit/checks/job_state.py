@@ -146,10 +146,12 @@ def job_state(
     asked: Mapping[str, int] | None = None,
     stale: bool = False,
     host_group: Callable[[Client], str] = lambda client: "",
+    on_listed: Callable[[Sequence[Json]], None] = lambda allocations: None,
 ) -> JobState:
     """Ask one server for a job, its evaluations, deployments and allocations. Raises AgentApiError.
 
     `asked` has the groups' counts as they were submitted. `host_group` returns the group of a client's host.
+    `on_listed` gets the allocations as Nomad lists them.
     """
     facts = nomad.job(job_id, stale=stale)
     job = Job(nomad, facts)
@@ -163,11 +165,12 @@ def job_state(
     deployments = tuple(Deployment.parse(row) for row in nomad.job_deployments(job_id, stale=stale))
     by_class = {failure.group for evaluation in current for failure in evaluation.failures if failure.by_class}
     version, finite = int(facts["Version"]), facts["Type"] in ("batch", "sysbatch")
+    on_listed(listed := nomad.job_allocations(job_id, stale=stale))
     allocations = tuple(
         ParsedAllocation.parse(
             row, groups.get(row["TaskGroup"]) if row.get("JobVersion") == version else None, finite=finite
         )
-        for row in nomad.job_allocations(job_id, stale=stale)
+        for row in listed
         # A job that was purged before left allocations under the same id.
         if row["CreateIndex"] >= facts["CreateIndex"]
     )

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
+from nomad_testkit.checks.own_instances import Objection, unless
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.checks.registration import ServiceInstance, unresolved
 from nomad_testkit.checks.services import ServiceHealthy
@@ -18,7 +19,7 @@ from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import NeedsAccess
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.modules.ports import Port
-from nomad_testkit.wait import Ok, Pending
+from nomad_testkit.wait import Ok, Pending, either
 from nomad_testkit.words import limited
 
 logger = logging.getLogger(__name__)
@@ -36,6 +37,7 @@ class Call:
     """Empty if the connection was accepted."""
     missing_rule: str = ""
     """The security group or network ACL rule that explains the error."""
+    objections: tuple[Objection, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -61,8 +63,8 @@ class ServiceReachable(Check[tuple[Call, ...]]):
 
     def observe(self, cluster: ClusterView) -> tuple[Call, ...]:
         """Ask the servers for the instances, and connect to each from one other host."""
-        answers = ServiceHealthy(self.service).observe(cluster).answers
-        known = {(one.address, one.port): one for answer in answers for one in answer.value}
+        view = ServiceHealthy(self.service).observe(cluster)
+        known = {(one.address, one.port): one for answer in view.answers for one in answer.value}
         index, own = HostIndex(cluster.hosts), set(own_hosts(cluster))
         clients, servers = ([host for host in hosts if host in own] for hosts in (cluster.clients, cluster.servers))
         planned: dict[Host, list[tuple[ServiceInstance, Host | None]]] = {}
@@ -75,11 +77,12 @@ class ServiceReachable(Check[tuple[Call, ...]]):
         def call(caller: Host) -> list[Call]:
             return [_call(cluster, caller, instance, home) for instance, home in planned[caller]]
 
-        return tuple(one for answer in ask_every(list(planned), call) for one in answer.value)
+        calls = [one for answer in ask_every(list(planned), call) for one in answer.value]
+        return tuple(replace(one, objections=view.objections) for one in calls)
 
     def judge(self, observed: tuple[Call, ...]) -> Verdict:
         if not observed:
-            return unresolved(self.service) or Pending(f"service {self.service} has no instances")
+            return either(unresolved(self.service), Pending(f"service {self.service} has no instances"))
         failed = [
             f"{call.caller} cannot reach {call.instance.node} at {call.instance.address}, tcp {call.instance.port}: "
             + ", ".join(filter(None, (call.error, call.missing_rule)))
@@ -87,8 +90,9 @@ class ServiceReachable(Check[tuple[Call, ...]]):
             if call.error
         ]
         if failed:
-            return Pending("; ".join(limited(failed, _MOST_SHOWN)))
-        return Ok(f"{len(observed)} instances of service {self.service} accept connections from other hosts")
+            return unless(Pending("; ".join(limited(failed, _MOST_SHOWN))), observed[0].objections)
+        reached = Ok(f"{len(observed)} instances of service {self.service} accept connections from other hosts")
+        return unless(reached, observed[0].objections)
 
 
 def _caller(home: Host | None, clients: Sequence[Host], servers: Sequence[Host]) -> Host:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.nodes import CLIENTS
 from nomad_testkit.checks.nodes import NodesReady as NodesReady  # earlier releases defined it here
+from nomad_testkit.checks.own_instances import Objection, OwnInstances, unless
 from nomad_testkit.checks.per_agent import is_sized
 from nomad_testkit.checks.service_health import ServiceInstance as ServiceInstance
 from nomad_testkit.checks.service_health import service_instances
@@ -29,7 +30,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, NeedsAccess
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, either
 
 _NOMAD_SERVICES = {"nomad": "_nomad-server-", "nomad-client": "_nomad-client-"}
 """The default names of Nomad's own services, and how their ids begin whatever they are named."""
@@ -43,6 +44,12 @@ class ServiceView:
     answers: tuple[Answer[tuple[ServiceInstance, ...]], ...]
     names: tuple[str, ...] = ()
     """The names under which Nomad has registered it, if they are not the default."""
+    objections: tuple[Objection, ...] = ()
+
+    def narrowed(self, own: OwnInstances, count: int | None) -> ServiceView:
+        """Return the view of the instances that count for the test."""
+        answers = tuple(Answer(answer.host, own.among(answer.value, count)) for answer in self.answers)
+        return replace(self, answers=answers, objections=tuple(own.objection(one.value, count) for one in answers))
 
 
 def observe_service(cluster: ClusterView, service: str, nodes: Sequence[Host] | None) -> ServiceView:
@@ -115,7 +122,8 @@ class Registered(Check[ServiceView]):
 
     The agents' own services, ``consul``, ``nomad`` and ``nomad-client``, also have to be on exactly the right hosts, so
     they need no `count`; any other then needs one instance or more. Nomad's are found also if its configuration renames
-    them. On a connected cluster those of another Nomad are ignored.
+    them. On a connected cluster those of another Nomad are ignored. Of a name that the test's jobs register, only their
+    instances count, as in every check of a service.
 
     >>> require(cluster, Registered("nomad-client", 3))  # doctest: +SKIP
     """
@@ -141,7 +149,9 @@ class Registered(Check[ServiceView]):
     def observe(self, cluster: ClusterView) -> ServiceView:
         """Ask every Consul server (GET /v1/health/service/:service)."""
         if self.service not in _NOMAD_SERVICES:
-            return observe_service(cluster, self.service, cluster.consul_servers if self.service == "consul" else None)
+            own = OwnInstances.of(cluster, self.service)
+            view = observe_service(cluster, self.service, cluster.consul_servers if self.service == "consul" else None)
+            return view.narrowed(own, self.count)
         nodes = cluster.nomad_servers if self.service == "nomad" else cluster.nomad_clients
         view = _observe_nomads(cluster, self.service, nodes)
         if not nodes and self.count is None and not is_sized(cluster, "nomad_clients"):
@@ -149,6 +159,9 @@ class Registered(Check[ServiceView]):
         return view
 
     def judge(self, observed: ServiceView) -> Verdict:
+        return unless(self._judge_instances(observed), observed.objections)
+
+    def _judge_instances(self, observed: ServiceView) -> Verdict:
         nodes = observed.nodes
         service = f"{self.service} (named {', '.join(observed.names)})" if observed.names else self.service
 
@@ -165,8 +178,8 @@ class Registered(Check[ServiceView]):
         if nodes is not None and self.count not in (None, len(nodes)):
             wrong.append(f"the cluster has {len(nodes)} hosts for service {self.service}")
         if wrong:
-            return unresolved(self.service) or Pending("; ".join(wrong))
-        if self.count == 0 and (refused := unresolved(self.service)):
+            return either(unresolved(self.service), Pending("; ".join(wrong)))
+        if self.count == 0 and (refused := unresolved(self.service)) is not None:
             return refused
         if nodes:
             return Ok(f"service {service} passes on {len(nodes)} nodes")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -12,7 +13,17 @@ from nomad_testkit.checks.capacity import first_few
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.job_state import Goal, JobState
 from nomad_testkit.checks.placement import lacks_room, nowhere, open_failures, why_not_placed
-from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every, merged, seen_in
+from nomad_testkit.cluster.check import (
+    Answer,
+    Check,
+    ClusterView,
+    NotLookedAt,
+    Settling,
+    Verdict,
+    ask_every,
+    merged,
+    seen_in,
+)
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
@@ -106,7 +117,7 @@ def judge_state(
         return Broken(f"is not deployed: {_with_reasons(failed, state, goal)}")
     if awaits_scheduler(state):
         return Pending("the scheduler has not looked at it yet")
-    if unplaced := judge_placement(state, growth=growth, has_consul=has_consul):
+    if (unplaced := judge_placement(state, growth=growth, has_consul=has_consul)) is not None:
         return unplaced
     if faults := _faults(state, goal):
         return _judge_faults(state, goal, ", ".join(faults))
@@ -311,6 +322,15 @@ class JobCheck(Check[JobView]):
     def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
         return (self.job,)
 
+    def _look(self, cluster: ClusterView) -> Verdict | NotLookedAt:
+        asked_at, changes = time.monotonic(), self.job._changes
+        verdict = super()._look(cluster)
+        running = [one for one in changes.listed or () if one["ClientStatus"] == "running"]
+        waits = [changes.seconds_to_settle(one, asked_at) for one in running if changes.predates_change(one)]
+        if isinstance(verdict, Ok) and any(waits):
+            return Settling(f"{self.job.id} has no results yet from after the last change", seconds=max(waits))
+        return verdict
+
 
 @dataclass(frozen=True)
 class AllocationsRunning(JobCheck):
@@ -399,6 +419,7 @@ class Spread(JobCheck):
 class BatchCompleted(JobCheck):
     """Every allocation of a batch job is complete, and the standard output of each contains `output`.
 
+    Its main tasks, or its leader, must have exited with 0 by themselves: Nomad also calls complete what it has killed.
     A job that cannot be placed, or that is dead with a failed task, is Broken at once, and so is one without
     allocations: a group's count of 0 would leave nothing to look at.
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 from urllib.parse import urlsplit
 
 from nomad_testkit.agents.clients.nomad import NomadClient
+from nomad_testkit.checks.own_instances import Objection, OwnInstances, unless
 from nomad_testkit.checks.per_agent import agents_of, own_hosts
 from nomad_testkit.checks.registration import (
     Registered,
@@ -30,7 +31,7 @@ from nomad_testkit.cluster.check import (
 from nomad_testkit.cluster.host import CONSUL_DNS_PORT, Host
 from nomad_testkit.errors import AgentApiError, NeedsAccess
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.wait import Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, either
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.dns import DnsAnswer
@@ -86,13 +87,18 @@ class ServiceHealthy(Registered):
 
     def observe(self, cluster: ClusterView) -> ServiceView:
         """Ask every Consul server (GET /v1/health/service/:service), and Nomad's if none knows the service."""
+        own = OwnInstances.of(cluster, self.service)
+
+        def of_nomad() -> ServiceView:
+            return ServiceView(None, _observe_native(cluster, self.service)).narrowed(own, self.count)
+
         if "consul" not in agents_of(cluster):
-            return ServiceView(None, _observe_native(cluster, self.service))
-        view = observe_service(cluster, self.service, None)
+            return of_nomad()
+        view = observe_service(cluster, self.service, None).narrowed(own, self.count)
         if _is_known(view.answers):
             return view
-        native = _observe_native(cluster, self.service)
-        return ServiceView(None, native) if _is_known(native) else view
+        native = of_nomad()
+        return native if _is_known(native.answers) else view
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +117,7 @@ class DnsView:
     """Whether the agent does not resolve a service with passing instances, and its ACLs deny by default."""
     role: str = "servers"
     """The kind of hosts that were queried."""
+    objection: Objection = None
 
 
 def _resolve(dns: ConsulDns, service: str) -> DnsView:
@@ -136,6 +143,15 @@ def _listed(instances: tuple[ServiceInstance, ...]) -> DnsView:
     return DnsView("NOERROR", addresses, ports, passing, "Nomad")
 
 
+def _objection(own: OwnInstances, view: DnsView) -> Objection:
+    """A name has the records of all jobs, so those of others must not be the only ones."""
+    passing = own.among(view.passing)
+    objection = own.objection(passing)
+    if not passing and not isinstance(objection, Broken):
+        return Pending(f"service {own.service} resolves to no instance of the test's jobs")
+    return objection
+
+
 @dataclass(frozen=True)
 class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
     """SERVICE.service.consul resolves on every Consul server to the passing instances and nothing else.
@@ -159,6 +175,11 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[DnsView], ...]:
         """Ask every Consul server's DNS port for A and SRV records, and its HTTP API for the instances."""
+        own = OwnInstances.of(cluster, self.service)
+        answers = self._look_up(cluster, own)
+        return tuple(Answer(one.host, replace(one.value, objection=_objection(own, one.value))) for one in answers)
+
+    def _look_up(self, cluster: ClusterView, own: OwnInstances) -> tuple[Answer[DnsView], ...]:
         answers: tuple[Answer[DnsView], ...] = ()
         if "consul" in agents_of(cluster):
             try:
@@ -170,20 +191,23 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
             except NeedsAccess:
                 if not _is_known(_observe_native(cluster, self.service)):
                     raise
-        if any(answer.value.addresses for answer in answers):
+        if any(answer.value.addresses and own.among(answer.value.passing) for answer in answers):
             return answers
         native = _observe_native(cluster, self.service)
-        if answers and not _is_known(native):
+        if answers and not any(own.among(answer.value) for answer in native):
             return answers
-        return tuple(Answer(answer.host, _listed(answer.value)) for answer in native)
+        return tuple(Answer(answer.host, _listed(own.among(answer.value))) for answer in native)
 
     def _resolve_on(self, cluster: ClusterView, hosts: Sequence[Host]) -> tuple[Answer[DnsView], ...]:
         return ask_every(hosts, lambda host: _resolve(ConsulDns.of(cluster, host), self.service))
 
     def judge(self, observed: tuple[Answer[DnsView], ...]) -> Verdict:
+        return unless(self._judge_records(observed), (answer.value.objection for answer in observed))
+
+    def _judge_records(self, observed: tuple[Answer[DnsView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
         if wrong:
-            return unresolved(self.service) or Pending("; ".join(wrong))
+            return either(unresolved(self.service), Pending("; ".join(wrong)))
         name = next((answer.value.name for answer in observed if answer.value.name), f"service {self.service}")
         return Ok(f"{name} resolves on {len(observed)} {observed[0].value.role if observed else 'servers'}")
 
@@ -210,10 +234,15 @@ class GoneView:
     dns_code: str
     """Empty if DNS was not queried."""
     domain: str = "consul"
+    objection: Objection = None
 
 
-def _leftovers(cluster: ClusterView, host: Host, service: str) -> GoneView:
-    known = service_instances(host.consul.health(service, stale=True)), service in host.consul.services(stale=True)
+def _leftovers(cluster: ClusterView, host: Host, own: OwnInstances) -> GoneView:
+    service = own.service
+    instances = service_instances(host.consul.health(service, stale=True))
+    if (left := own.among(instances)) != instances:  # the name stays, for the instances of others
+        return GoneView(left, False, "")
+    known = instances, service in host.consul.services(stale=True)
     with suppress(NeedsAccess):
         dns = ConsulDns.of(cluster, host)
         return GoneView(*known, dns.ask(service).code, dns.domain)
@@ -223,6 +252,8 @@ def _leftovers(cluster: ClusterView, host: Host, service: str) -> GoneView:
 @dataclass(frozen=True)
 class ServiceGone(Check[tuple[Answer[GoneView], ...]]):
     """No server knows a service any more: it is not in Consul's catalog nor in Nomad, and DNS answers NXDOMAIN.
+
+    If the test's jobs have registered the name, only their instances have to be gone.
 
     >>> require(cluster, ServiceGone("web"))  # doctest: +SKIP
     """
@@ -235,14 +266,21 @@ class ServiceGone(Check[tuple[Answer[GoneView], ...]]):
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[GoneView], ...]:
         """Ask every Consul server's catalog, health endpoint and DNS, and every Nomad server."""
-        native = _observe_native(cluster, self.service)
+        own = OwnInstances.of(cluster, self.service, also_former=True)
+        native = tuple(Answer(one.host, own.among(one.value)) for one in _observe_native(cluster, self.service))
         if _is_known(native) or "consul" not in agents_of(cluster):
-            return tuple(Answer(answer.host, GoneView(answer.value, False, "")) for answer in native)
-        return ask_every(cluster.consul_servers, lambda host: _leftovers(cluster, host, self.service))
+            answers = tuple(Answer(answer.host, GoneView(answer.value, False, "")) for answer in native)
+        else:
+            answers = ask_every(cluster.consul_servers, lambda host: _leftovers(cluster, host, own))
+        objection = own.objection((), 0)
+        return tuple(Answer(answer.host, replace(answer.value, objection=objection)) for answer in answers)
 
     def judge(self, observed: tuple[Answer[GoneView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
-        return Pending("; ".join(wrong)) if wrong else unresolved(self.service) or Ok(f"service {self.service} is gone")
+        if wrong:
+            return Pending("; ".join(wrong))
+        verdict = either(unresolved(self.service), Ok(f"service {self.service} is gone"))
+        return unless(verdict, (answer.value.objection for answer in observed))
 
     def _faults(self, view: GoneView) -> list[str]:
         if view.instances:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import inspect
 import logging
 import re
+import sys
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -12,7 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from itertools import chain
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, Protocol, TypeVar
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.answers import (
@@ -45,9 +47,11 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.events import CheckEvent, WaitEvent, emit
 from nomad_testkit.jobs import crashes
+from nomad_testkit.jobs.own_jobs import OwnJobs
 from nomad_testkit.jobs.task_runs import MIN_HEALTHY_TIME
 from nomad_testkit.results.of_errors import from_cause, with_results
-from nomad_testkit.wait import DEFAULT_WITHIN, Broken, Deadline, Ok, Pending, is_seconds, wait_until
+from nomad_testkit.slips import is_asserting
+from nomad_testkit.wait import DEFAULT_WITHIN, Broken, Deadline, Ok, Pending, decides, is_seconds, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.jobs.job import Job
@@ -81,10 +85,21 @@ class NotLookedAt:
 
     _no_condition = "give the check to require() instead"  # for `wait_until`
 
+    def __bool__(self) -> Literal[False]:
+        return False
+
     @property
     def why(self) -> str:
         """The reason, as reports show it."""
         return f"needs {self.needs}"
+
+
+@dataclass(frozen=True, slots=True)
+class Settling(Pending):
+    """All looks right, but the results may be from before a job's last change."""
+
+    seconds: float = 0.0
+    """How long it takes until they cannot be."""
 
 
 Verdict = Ok[str] | Pending | Broken
@@ -155,8 +170,22 @@ class Check(ABC, Generic[ObservationT]):
         """List the jobs that a pass says are running, so that their tasks have to outlive `min_healthy_time`."""
         return ()
 
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        if inspect.isfunction(judge := vars(cls).get("judge")):
+            cls.judge = decides(judge)  # type: ignore[method-assign]
+
     def __post_init__(self) -> None:
         check_arguments(self)
+
+    def __bool__(self) -> bool:
+        """Refuse to be asserted. Elsewhere a check is true like any object, as in ``extra or Leader()``."""
+        __tracebackhide__ = True
+        if is_asserting(sys._getframe(1)):
+            raise UsageError(
+                f"asserting {self} asks no cluster, and tests nothing; write nomad_cluster.require({self})"
+            )
+        return True
 
     def __str__(self) -> str:
         """Return the call that makes this check, such as ``NodesReady(2)``, without arguments that are defaults."""
@@ -179,11 +208,12 @@ class Check(ABC, Generic[ObservationT]):
     def judge(self, observed: ObservationT) -> Verdict:
         """Decide from the observation alone."""
 
+    @decides
     def verdict(self, cluster: ClusterView) -> Verdict | NotLookedAt:
         """Observe and judge once. The verdict is never Ok if a host is missing or does not answer.
 
         A check that `survives_lost_hosts` is the exception: it may hold while hosts are missing. A negative verdict
-        for which `judge` gives no cause has the check itself as its cause.
+        is false; if `judge` gives it no cause, the check itself is its cause.
         """
         missing = () if self.survives_lost_hosts else tuple(getattr(cluster, "missing_hosts", ()))
         verdict = self._look_if_possible(cluster)
@@ -219,10 +249,16 @@ class Check(ABC, Generic[ObservationT]):
         return verdict
 
 
+def own_jobs_of(cluster: ClusterView) -> OwnJobs:
+    """Return the test's jobs; a user's own view of a cluster knows none."""
+    own = getattr(cluster, "_own_jobs", None)
+    return own if isinstance(own, OwnJobs) else OwnJobs()
+
+
 def jobs_with_service(cluster: ClusterView, service: str) -> Sequence[Job]:
-    """List the submitted jobs that register a service; a user's own view of a cluster knows none."""
-    find: Callable[[str], Sequence[Job]] = getattr(cluster, "_jobs_with_service", lambda service: ())
-    return find(service)
+    """List the test's jobs that a check of a service is about."""
+    own = own_jobs_of(cluster)
+    return [*own.owners(service), *own.followed(service)]
 
 
 def _shown_argument(field: dataclasses.Field[Any], value: object) -> str:
@@ -281,7 +317,7 @@ def require(
     `on_pending` gets each change of what was seen. After a fault or an operation, the agents that it touched have to
     respond first: until then the servers may still report the state from before. After a check of a job or of its
     service has passed, the job's tasks are watched for crashes until they are as old as their `min_healthy_time`, or
-    10 s. That does not count against `within`.
+    10 s. That does not count against `within`, nor does the wait for results from after a job's last change.
 
     Raises CheckFailed at the deadline, or as soon as one check can no longer hold. The message says for each failed
     check what was wanted, what was seen on which host, and after how many seconds and tries. Checks that cannot be made
@@ -291,10 +327,11 @@ def require(
     """
     __tracebackhide__ = True  # pytest then shows the test's own line
     _refuse_arguments(checks, within)
+    own_jobs_of(cluster).postponed.stop_caught()
     deadline = within if isinstance(within, Deadline) else Deadline.after(within)
     rounds = _Rounds(cluster, checks, deadline)
     try:
-        wait_until("the checks", rounds.probe, deadline=deadline, on_pending=on_pending)
+        rounds.wait(on_pending)
     except (WaitTimeout, BrokenError):
         rounds.forget_jobs()
     else:
@@ -341,6 +378,16 @@ class _Rounds:
         """Whether a check fails."""
         return bool(self._failing)
 
+    def wait(self, on_pending: Callable[[str], None] | None) -> None:
+        """Ask until all checks pass; after the deadline only if they just have to settle. Raises as `wait_until`."""
+        try:
+            wait_until("the checks", self.probe, deadline=self._deadline, on_pending=on_pending)
+        except WaitTimeout:
+            seconds = [verdict.seconds for verdict in self._failing.values() if isinstance(verdict, Settling)]
+            if len(seconds) < len(self._failing):
+                raise
+            wait_until("the checks", self.probe, within=max(seconds), on_pending=on_pending)
+
     def watch_jobs(self, on_pending: Callable[[str], None] | None) -> None:
         """Fail the checks whose jobs crash. One look also passes a task that is about to."""
         watches = {check: [job._crashes for job in check._watched_jobs(self._cluster)] for check in self._passing}
@@ -352,7 +399,7 @@ class _Rounds:
 
         failed = crashes.watch(chain.from_iterable(watches.values()), MIN_HEALTHY_TIME, report)
         for check, own in watches.items():
-            if verdict := next((failed[watch] for watch in own if watch in failed), None):
+            if (verdict := next((failed[watch] for watch in own if watch in failed), None)) is not None:
                 del self._passing[check]
                 self._failing[check] = verdict
 
@@ -361,6 +408,7 @@ class _Rounds:
         for check in self._failing:
             for job in check._watched_jobs(self._cluster):
                 job._crashes.forget()
+                job._changes.is_failure_known = True
 
     def probe(self) -> Ok[None] | Pending | Broken:
         """Ask the failing checks again. Once none of them fails, all checks have to pass in the same round."""
@@ -417,12 +465,12 @@ class _Rounds:
         return {check: verdict for check, verdict in self._failing.items() if isinstance(verdict, Broken)}
 
     def _event(self, check: Check[Any]) -> CheckEvent:
-        verdict = self._failing.get(check) or self.skipped.get(check)
+        verdict = self._failing.get(check, self.skipped.get(check))
         has_passed = check in self._passing
         seen, seconds = "", self._seconds()
         if has_passed:
             seen, seconds = self._passing[check]
-        elif verdict:
+        elif verdict is not None:
             seen = seen_in(verdict)
         why_not = verdict.why if isinstance(verdict, NotLookedAt) else ""
         return CheckEvent(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -21,7 +21,9 @@ from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.cluster.timeline import HostTimeline
 from nomad_testkit.errors import AgentApiError, DeployError, Lacking, UsageError, did_you_mean
 from nomad_testkit.examples.roles import AgentCounts, Roles
+from nomad_testkit.jobs.own_jobs import OwnJobs
 from nomad_testkit.old_names import OldCluster
+from nomad_testkit.slips import with_block
 from nomad_testkit.targets.base import as_target, has_ec2
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.targets.source import CONNECTED
@@ -79,7 +81,7 @@ class Cluster(OldCluster):
     """The groups of a Terraform configuration that are not part of the cluster, such as a bastion."""
 
     disturbances: Disturbances = field(default_factory=Disturbances, init=False, repr=False, compare=False)
-    _submitted: list[Job] = field(default_factory=list, init=False, repr=False, compare=False)
+    _own_jobs: OwnJobs = field(default_factory=OwnJobs, init=False, repr=False, compare=False)
     _ssh_ports: dict[str, int] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -110,9 +112,13 @@ class Cluster(OldCluster):
             raise Lacking(f"expected {missing}, found {self.target if self.is_connected else self.run_id}")
 
     def require_faults_allowed(self) -> None:
-        """Raise UsageError if nobody may disturb it: `connect` found it, and was not given --allow-faults."""
+        """Raise UsageError if nobody may disturb it: `connect` found it, and was not given --allow-faults.
+
+        With pytest-xdist, it then waits until the test has the cluster to itself.
+        """
         if self.is_connected:
             cast("ConnectedSource", self.target).writes.require_faults_allowed()
+        self.disturbances.before_change()
 
     @property
     def own_hosts(self) -> Sequence[Host]:
@@ -319,7 +325,7 @@ class Cluster(OldCluster):
             unused=unused_ports(agent for host in self.hosts for agent in host.known_agents.values()),
         )
 
-    @contextmanager
+    @with_block
     def submitted(
         self,
         job: str | Path | Mapping[str, Any],
@@ -331,7 +337,8 @@ class Cluster(OldCluster):
         stop_within: float | Deadline = 180.0,
         keep_id: bool = False,
         may_crash: bool | None = None,
-        **variables: Any,
+        variables: Mapping[str, Any] | None = None,
+        **more_variables: Any,
     ) -> Iterator[Job]:
         """Run a job for the duration of a `with` block, then purge it and wait until none of its allocations runs.
 
@@ -348,7 +355,7 @@ class Cluster(OldCluster):
           It never replaces or purges another job with that id, even a stopped one.
         - `may_crash`: True accepts tasks that crash within their `min_healthy_time`, and False fails at the first
           such crash. By default, a task may recover.
-        - Any other argument is a variable of the job, and overrides `var_files`.
+        - `variables`: the job's variables by name, which override `var_files`. Any other keyword is a variable too.
 
         Once a check of the job or of its services has passed, or `Job.running` has listed an allocation, its tasks have
         to outlive their `min_healthy_time`. The end of the block waits for what is left of that time, and raises
@@ -356,11 +363,12 @@ class Cluster(OldCluster):
 
         Raises UsageError for a job that Nomad cannot parse, a variable that it does not declare or an id that is taken,
         AgentApiError if Nomad rejects the job, and WaitTimeout if it does not stop. An error while stopping never hides
-        one from the block.
+        one from the block, which gets the events and the output of the job's tasks as notes.
         """
         from nomad_testkit.jobs.job import submitted
 
         __tracebackhide__ = True
+        self._own_jobs.postponed.stop_caught()
         server = self._leading("nomad")
         submission = submitted(
             server.nomad,
@@ -372,18 +380,17 @@ class Cluster(OldCluster):
             stop_within=stop_within,
             keep_id=keep_id,
             may_crash=may_crash,
-            **variables,
+            variables=variables,
+            **more_variables,
         )
-        with submission as made:
+        with submission as made, self._own_jobs.running(made):
             self._adopt(made, server)
-            self._submitted.append(made)
+            made._postponed = self._own_jobs.postponed
             try:
                 yield made
             except BaseException:
                 self._lost_quorum.look()
                 raise
-            finally:
-                self._submitted.remove(made)
 
     def job(self, job_id: str, *, namespace: str | None = None, may_crash: bool | None = None) -> Job:
         """Return a job that Nomad has already, such as one from your Terraform. Nothing stops it or undoes a change.
@@ -401,6 +408,7 @@ class Cluster(OldCluster):
             raise UsageError(f"the namespace {nomad.namespace} has no job {job_id!r}{meant}")
         found = Job(nomad, spec, may_crash=may_crash)
         self._adopt(found, server)
+        found._on_change = self._own_jobs.note_change
         return found
 
     def _adopt(self, job: Job, server: Host) -> None:
@@ -412,11 +420,6 @@ class Cluster(OldCluster):
             leaderless=self._lost_quorum.persists,
         )
         job._join(lambda node: host_of(self, node), self.names, disturbed)
-
-    def _jobs_with_service(self, service: str) -> list[Job]:
-        """List the jobs of open `submitted` blocks that register a service. Consul ignores the case of names."""
-        jobs = [job for parent in list(self._submitted) for job in parent._with_dispatched()]
-        return [job for job in jobs if service.lower() in map(str.lower, job.services)]
 
     @cached_property
     def _lost_quorum(self) -> LostQuorum:

@@ -9,10 +9,16 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, closing
 from typing import TYPE_CHECKING, Any, Literal
 
+from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, CommandFailed, JobError, UsageError, near_miss
-from nomad_testkit.jobs.base import BaseJob
+from nomad_testkit.jobs.base import ENDED, BaseJob
+from nomad_testkit.jobs.changes import await_effect
+from nomad_testkit.jobs.commands import command_for
 from nomad_testkit.jobs.failures import NOT_FOUND, explaining, job_error, last_outputs
 from nomad_testkit.jobs.ports import Port, ports_of
+from nomad_testkit.jobs.signals import signal_name
+from nomad_testkit.jobs.task_events import described_events
+from nomad_testkit.jobs.task_runs import SECOND, main_tasks, started_tasks
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult
 
@@ -100,8 +106,7 @@ class Allocation(dict[str, Any]):
 
     def events(self, task: str | None = None) -> list[str]:
         """List a task's last ten events, the oldest first, such as ``Terminated: Exit Code: 3``."""
-        state = self._task_states().get(self._task(task)) or {}
-        return [f"{event['Type']}: {event['DisplayMessage']}" for event in state.get("Events") or ()]
+        return described_events(self._task_states().get(self._task(task)) or {})
 
     def run(
         self,
@@ -118,13 +123,13 @@ class Allocation(dict[str, Any]):
         """
         __tracebackhide__ = True
         task = self._task(task)
-        arguments = self._in_shell(command, task) if isinstance(command, str) else list(command)
-        if not arguments:
+        if not isinstance(command, str) and not (command := list(command)):
             raise UsageError(f"{self}: run({command!r}): expected a command line, or a list with a program")
         shown = redact(command if isinstance(command, str) else shlex.join(command))
         what = f"run `{shown}` in task {task} of"
         try:
             with self._explaining(what, task):
+                arguments = command_for(self._job.nomad, self.id, self._spec_of(task), command, timeout)
                 result = CommandResult(*self._job.nomad.execute(self.id, task, arguments, timeout=timeout))
         except TimeoutError as late:
             raise job_error(self._job, f"{what} {self}", str(late), allocation=self.id, task=task) from None
@@ -191,31 +196,50 @@ class Allocation(dict[str, Any]):
         raise error
 
     def signal(self, name: str, *, task: str | None = None) -> None:
-        """Send a signal, such as ``SIGHUP``, to a task."""
+        """Send a signal, such as ``SIGHUP`` or ``HUP``, to a task. Raises UsageError for one that its driver lacks."""
         __tracebackhide__ = True
         task = self._task(task)
-        with self._explaining(f"send {name} to task {task} of", task):
+        name = signal_name(name, self._spec_of(task)["Driver"])
+        before = self._task_states().get(task) or {}
+        what = f"send {name} to task {task} of"
+        with self._explaining(what, task):
             self._job.nomad.put(f"/v1/client/allocation/{self.id}/signal", {"Task": task, "Signal": name})
+        self._await(what, lambda now: (now["TaskStates"].get(task) or {}) != before)
+        self._job._note_touch(self.id)
 
     def restart(self, *, task: str | None = None) -> None:
-        """Restart one task in place, or all that run. It does not wait for them."""
+        """Restart one task in place, or all that run. It waits until they have exited, but not for their start."""
         __tracebackhide__ = True
         task = "" if task is None else self._task(task)
+        before = _starts(self._task_states(), task)
         with self._explaining("restart", task):
-            self._job.nomad.put(f"/v1/client/allocation/{self.id}/restart", {"TaskName": task})
+            self._job.nomad.restart_allocation(self.id, task, stops_within=self._seconds_to_stop())
+        self._await("restart", lambda now: not before & _starts(now["TaskStates"], task))
+        self._job._note_touch(self.id)
 
     def stop(self) -> None:
-        """Stop it, so that Nomad places another one. It waits for neither."""
+        """Stop it, so that Nomad places another one. It waits neither for its end nor for the other."""
         __tracebackhide__ = True
         with self._explaining("stop"):
             self._job.nomad.put(f"/v1/allocation/{self.id}/stop", None)
+        self._await("stop", lambda now: now["DesiredStatus"] != "run" or now["ClientStatus"] in ENDED)
+        if self._job.everywhere:  # their scheduler only stops it, and leaves the client empty until the next time
+            with self._explaining("replace"):
+                self._job.nomad.put(f"/v1/job/{in_path(self._job.id)}/evaluate", {"JobID": self._job.id})
+        self._job._note_change()
 
-    def _in_shell(self, command: str, task: str) -> list[str]:
-        spec = next(one for one in self._tasks() if one["Name"] == task)
-        # Older versions of Nomad, such as 1.7, start the command of a raw_exec task in /.
-        if spec["Driver"] == "raw_exec" and not (spec.get("Config") or {}).get("work_dir"):
-            command = f'cd "$NOMAD_TASK_DIR/.." || exit; {command}'
-        return ["/bin/sh", "-c", command]
+    def _await(self, verb: str, has_effect: Callable[[Json], bool]) -> None:
+        """Wait until the servers know of a change, so that no check judges the state from before it."""
+        __tracebackhide__ = True
+        await_effect(self._job, f"{verb} {self}", lambda: has_effect(self._read()))
+
+    def _seconds_to_stop(self) -> float:
+        tasks = self._tasks()
+        slowest = max((task.get("ShutdownDelay") or 0) + (task.get("KillTimeout") or 0) for task in tasks)
+        return float((((self._group or {}).get("ShutdownDelay") or 0) + slowest) / SECOND)
+
+    def _spec_of(self, task: str) -> Json:
+        return next(one for one in self._tasks() if one["Name"] == task)
 
     def _explaining(self, verb: str, task: str = "") -> AbstractContextManager[None]:
         return explaining(self._job, f"{verb} {self}", allocation=self.id, task=task)
@@ -244,11 +268,10 @@ class Allocation(dict[str, Any]):
             if name not in names:
                 raise UsageError(f"{self} has no task {name!r}: {near_miss(name, names)}")
             return name
-        main = [task for task in self._tasks() if not (task.get("Lifecycle") or {}).get("Hook")]
-        chosen = [task for task in main if task.get("Leader")] or main
+        chosen = main_tasks(self._tasks())
         if len(chosen) != 1:
             raise UsageError(f"{self} has the tasks {', '.join(names)}; choose one with task=")
-        return str(chosen[0]["Name"])
+        return chosen[0]
 
     def _port(self, label: str | None) -> Port:
         with self._explaining("read"):
@@ -262,6 +285,7 @@ class Allocation(dict[str, Any]):
         return ports[label]
 
 
-def started_tasks(states: Mapping[str, Mapping[str, Any]]) -> set[str]:
-    """Return the tasks that have run, and so have a log. Nomad reports the year 1 as the start of the others."""
-    return {name for name, state in states.items() if not str(state.get("StartedAt") or "0001").startswith("0001")}
+def _starts(states: Json, task: str) -> set[tuple[str, str]]:
+    """Identify the present runs of one task, or of all."""
+    running = {name: state for name, state in states.items() if state["State"] == "running"}
+    return {(name, state["StartedAt"]) for name, state in running.items() if task in ("", name)}

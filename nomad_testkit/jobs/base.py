@@ -7,8 +7,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.jobs.change_log import ChangeLog
 from nomad_testkit.jobs.services import allocation_variables, group_services, interpolated, services_of
 from nomad_testkit.old_names import OldJob
+from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -39,6 +41,8 @@ class BaseJob(OldJob):
         self._version = int(spec["Version"]) if spec.get("JobModifyIndex") else None
         self._host_names: Mapping[str, str] = {}
         """The names of the cluster's hosts, such as ``clients-0``, by instance id."""
+        self._changes = ChangeLog()
+        self._next_launch = Deadline.after(0)
         self.nomad = nomad
 
     @property
@@ -128,6 +132,15 @@ class BaseJob(OldJob):
         nodes = {node: self.nomad.node(node) for node in {alloc["NodeID"] for alloc in live}}
         region = str(self.nomad.job(self.id).get("Region")) if live else ""
         return [(alloc["TaskGroup"], allocation_variables(alloc, nodes[alloc["NodeID"]], region)) for alloc in live]
+
+    def _note_change(self) -> None:
+        """Note that the test has changed which allocations should run."""
+        self._changes.note_change()
+
+    def _note_touch(self, allocation_id: str) -> None:
+        """Note that the test has restarted or signalled an allocation's tasks."""
+        self._changes.note_touch(allocation_id)
+        self._note_change()
 
     def _host_name(self, allocation: Mapping[str, Any]) -> str:
         """Name an allocation's client for a message; most nodes are named after their instance."""

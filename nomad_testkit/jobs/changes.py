@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
@@ -85,13 +86,22 @@ def start_child(job: BaseJob, meta: Mapping[str, str], payload: str | bytes) -> 
         if is_parameterized:
             answer = job.nomad.dispatch_job(job.id, meta, payload.encode() if isinstance(payload, str) else payload)
         else:
+            # Nomad names a child after the second of its launch, and would replace the last one.
+            wait_until("the next second", lambda: job._next_launch.passed, within=math.inf, interval=0.05)
             answer = job.nomad.launch_job(job.id)
+            job._next_launch = Deadline.after(1.0)
 
     def read() -> Ok[dict[str, Any]]:
         child_id = answer.get("DispatchedJobID") or job.nomad.get(f"/v1/evaluation/{answer['EvalID']}")["JobID"]
         return Ok(job.nomad.job(child_id))
 
     return _when_ready(job, f"read the new child of {job.id}", read, WITHIN)
+
+
+def await_effect(job: BaseJob, what: str, has_effect: Callable[[], bool]) -> None:
+    """Wait until the servers have recorded the effect of a request."""
+    __tracebackhide__ = True
+    _when_ready(job, what, lambda: Ok(None) if has_effect() else Pending("the servers do not show it"), WITHIN)
 
 
 def _deployment(job: BaseJob) -> Ok[Deployment] | Pending | Broken:

@@ -18,7 +18,7 @@ from nomad_testkit.jobs.task_events import last_event
 from nomad_testkit.jobs.task_output import read_output
 from nomad_testkit.jobs.task_runs import SECOND, Json, Task, TaskKey, TaskRun, YoungRun, is_batch, tasks_of
 from nomad_testkit.results.values import value_of
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, either, wait_until
 
 _REMEDY = "If the test expects crashes, submit the job with may_crash=True."
 PATIENCE = 60.0
@@ -68,8 +68,8 @@ class CrashWatch:
         self.forget()
         self._is_new = True
 
-    def note_scaling(self) -> None:
-        """Note that the test has changed a count. The tasks that stay are watched as before."""
+    def note_change(self) -> None:
+        """Note that the test has started tasks without an update. The tasks that stay are watched as before."""
         self._is_new = True
 
     def save_crash(self) -> None:
@@ -100,7 +100,7 @@ class CrashWatch:
 
         Raises AgentApiError.
         """
-        if crash := self._unreported:
+        if (crash := self._unreported) is not None:
             self.forget()
             return crash
         if self.may_crash or (self._relied_at is None and not self._young and not self._recoveries):
@@ -170,7 +170,7 @@ class CrashWatch:
                 verdict = seen
             if recovery.has_ended:
                 del self._recoveries[slot]
-        return verdict if is_after_fault else self._failed_start(tasks) or verdict
+        return verdict if is_after_fault else either(self._failed_start(tasks), verdict)
 
     def _crashed(self, run: TaskRun, task: Task) -> Broken:
         how = f"ran for {run.seconds:.1f} s, less than its min_healthy_time of {task.min_healthy_time:g} s"

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.jobs.files import declared_variables, is_job_text, read_source
-from nomad_testkit.jobs.parsing import parse
+from nomad_testkit.jobs.parsing import parse_with
+from nomad_testkit.old_names import warn_of_input
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -40,7 +41,7 @@ class JobInputs:
 
     def parsed(self, nomad: NomadClient) -> Json:
         """Let Nomad convert the job to JSON, with its own id. Raises UsageError and AgentApiError."""
-        spec = parse(nomad, self.source, var_files=self.var_files, **self.variables)
+        spec = parse_with(nomad, self.source, self.variables, self.var_files)
         if self.datacenters:
             spec["Datacenters"] = list(self.datacenters)
         for group in spec["TaskGroups"]:
@@ -79,6 +80,36 @@ class JobInputs:
             var_files=self.var_files if var_files is None else var_files,
             variables={**self.variables, **variables},
         )
+
+
+def variables_given(
+    source: str | Path,
+    variables: object,
+    keywords: Mapping[str, Any],
+    options: Mapping[str, object],
+    earlier: Collection[str] = (),
+) -> dict[str, Any]:
+    """Join the argument `variables` and the other keywords. Warn of each of the `options` that hides a variable.
+
+    Options that were not given are None. `earlier` names the variables that have a value already. Raises UsageError.
+    """
+    job = read_source(source)
+    declared, given = declared_variables(job), dict(keywords)
+    if variables is not None and "variables" in declared:  # it was a keyword like any other
+        given["variables"] = variables
+    elif isinstance(variables, Mapping):
+        if twice := sorted(given.keys() & variables.keys()):
+            raise UsageError(f"{job.label}: expected one value for each variable, found two for {', '.join(twice)}")
+        given |= variables
+    elif variables is not None:
+        raise UsageError(f"variables=: expected a dictionary of names and values, found {type(variables).__name__}")
+    for name, value in options.items():
+        if value is not None and name in declared and name not in given and name not in earlier:
+            text = (
+                f"{name}= is an option, and does not set the job's variable {name}; write variables={{{name!r}: ...}}"
+            )
+            warn_of_input(Path(job.label), text)
+    return given
 
 
 def as_source(source: Source) -> str | Path:

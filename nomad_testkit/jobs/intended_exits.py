@@ -68,7 +68,7 @@ def _runs_before_restarts(events: list[Json], policy: Json) -> Iterator[float | 
             started, seconds = event.get("Time"), None
         elif kind in _ASKED_TO_END:
             started, seconds = 0, None
-        elif kind == "Terminated" and started and _is_success(event):
+        elif kind == "Terminated" and started and is_success(event):
             seconds = (event["Time"] - started) / _SECOND
         elif kind == "Restarting" and started is not None:  # else the start of that run is no longer known
             yield seconds if seconds is not None and _goes_on_for_ever(policy, seconds) else None
@@ -77,10 +77,11 @@ def _runs_before_restarts(events: list[Json], policy: Json) -> Iterator[float | 
 
 def is_intended(exit: Json, policy: Json, seconds: float, *, finite: bool) -> bool:
     """Return whether a task was meant to exit after so many seconds; that of a `finite` job, a batch job, always is."""
-    return _is_success(exit) and (finite or _goes_on_for_ever(policy, seconds))
+    return is_success(exit) and (finite or _goes_on_for_ever(policy, seconds))
 
 
-def _is_success(event: Json) -> bool:
+def is_success(event: Json) -> bool:
+    """Return whether a task has exited with 0."""
     details = event.get("Details") or {}
     return details.get("exit_code") == "0" and details.get("signal", "0") == "0"
 

@@ -4,27 +4,31 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError, Cause, JobError, UsageError, WaitTimeout, near_miss, stable
 from nomad_testkit.jobs import changes
-from nomad_testkit.jobs.allocation import GONE, Allocation, HostFinder, started_tasks
+from nomad_testkit.jobs.allocation import GONE, Allocation, HostFinder
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.changes import WITHIN
 from nomad_testkit.jobs.copies import isolate
 from nomad_testkit.jobs.crashes import CrashWatch, require_no_crash
 from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.jobs.failures import explaining, note_allocations
-from nomad_testkit.jobs.inputs import JobInputs, Source, as_source, check_count
+from nomad_testkit.jobs.inputs import JobInputs, Source, as_source, check_count, variables_given
 from nomad_testkit.jobs.owner import OWNER, SUBMITTED, Owner
 from nomad_testkit.jobs.parsing import parse as parse
+from nomad_testkit.jobs.postponed import PostponedStops
 from nomad_testkit.jobs.services import services_of
 from nomad_testkit.jobs.stopping import SUBMISSION, Stop, submission_of
 from nomad_testkit.jobs.task_output import note_failed_tasks
+from nomad_testkit.jobs.task_records import note_tasks
+from nomad_testkit.jobs.task_runs import started_tasks
 from nomad_testkit.jobs.versions import submitted_version
+from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline
 
 if TYPE_CHECKING:
@@ -61,6 +65,8 @@ class Job(BaseJob):
         self._dispatched: list[Job] = []
         self._crashes = CrashWatch(self, may_crash=None if may_crash is None else _is_true("may_crash", may_crash))
         self._host_of: HostFinder = lambda node: None
+        self._postponed = PostponedStops()
+        self._on_change: Callable[[Job], None] = lambda job: None
 
     def _join(self, host_of: HostFinder, host_names: Mapping[str, str], disturbed: Callable[[], bool]) -> None:
         """Take from its cluster the hosts, and whether a fault or an operation has touched it."""
@@ -69,13 +75,16 @@ class Job(BaseJob):
     @property
     def status(self) -> str:
         """Its status now: pending, running or dead; ``gone`` once it is purged. A dead batch job may have failed."""
+        self._postponed.stop_caught()
         with explaining(self, f"read {self.id}"):
             stored = self.nomad.find_job(self.id)
         return str(stored["Status"]) if stored else GONE
 
     def allocations(self) -> list[Allocation]:
         """List its allocations, including those that have ended. Raises AgentApiError."""
-        return [Allocation(self, listed, self._host_of) for listed in self.nomad.job_allocations(self.id)]
+        self._postponed.stop_caught()
+        self._changes.see(listed := self.nomad.job_allocations(self.id))
+        return [Allocation(self, one, self._host_of) for one in listed]
 
     def running(self, group: str | None = None) -> list[Allocation]:
         """List the allocations whose tasks run now, of any version, by name; without those that Nomad is stopping.
@@ -126,7 +135,8 @@ class Job(BaseJob):
         datacenters: Sequence[str] | None = None,
         var_files: Sequence[str | Path] | None = None,
         may_crash: bool | None = None,
-        **variables: Any,
+        variables: Mapping[str, Any] | None = None,
+        **more_variables: Any,
     ) -> None:
         """Submit a new version: with other variables or options, or from another file. Checks then follow it.
 
@@ -136,14 +146,15 @@ class Job(BaseJob):
         """
         __tracebackhide__ = True
         earlier = self._inputs.get(self.version) or JobInputs(as_source(self.spec))
-        inputs = (earlier if source is None else earlier.with_source(source)).changed(
-            count, datacenters, var_files, variables
-        )
+        inputs = earlier if source is None else earlier.with_source(source)
+        options = {"count": count, "datacenters": datacenters, "var_files": var_files, "may_crash": may_crash}
+        given = variables_given(inputs.source, variables, more_variables, options, inputs.variables)
+        inputs = inputs.changed(count, datacenters, var_files, given)
         self._before_new_version(may_crash)
         with explaining(self, f"update {self.id}"):
             spec = self._as_new_version(inputs.parsed(self.nomad))
             stored = submitted_version(self, self.nomad.register(spec))
-            self._note_version(spec, stored["Version"], inputs.located())
+            self._note_new_version(spec, stored, inputs.located())
         self._crashes.note_update()
 
     def revert(self, version: int | None = None) -> None:
@@ -155,7 +166,7 @@ class Job(BaseJob):
                 raise UsageError(f"cannot revert {self.id}: expected an earlier version, 0 or more; found {version!r}")
             self._before_new_version(None)
             stored = submitted_version(self, self.nomad.revert_job(self.id, version))
-        self._note_version(stored, stored["Version"], self._inputs.get(version))
+        self._note_new_version(stored, stored, self._inputs.get(version))
         self._crashes.note_update()
 
     def scale(self, count: int, *, group: str | None = None, within: float | Deadline = WITHIN) -> None:
@@ -171,13 +182,13 @@ class Job(BaseJob):
                 stored = submitted_version(self, answer)
             inputs = self._inputs.get(self.version)
             scaled = inputs and replace(inputs, scaled={**inputs.scaled, name: count})
-            self._note_version(stored, stored["Version"], scaled)
-            self._crashes.note_scaling()
+            self._note_new_version(stored, stored, scaled)
 
     def promote(self, *, within: float | Deadline = WITHIN) -> None:
         """Wait until its canaries are healthy, and promote them; `within` is in seconds."""
         __tracebackhide__ = True
         changes.promote(self, within)
+        self._note_change()
 
     def deployment(self, *, within: float | Deadline = WITHIN) -> Deployment:
         """Return the deployment of its current version; if Nomad has reverted an update, the one that failed.
@@ -185,7 +196,10 @@ class Job(BaseJob):
         It waits until the scheduler has created the deployment, not until that has ended; `within` is in seconds.
         """
         __tracebackhide__ = True
-        return changes.current_deployment(self, within)
+        deployment = changes.current_deployment(self, within)
+        if deployment.status == "failed":
+            self._changes.is_failure_known = True
+        return deployment
 
     def dispatch(self, *, meta: Mapping[str, str] | None = None, payload: str | bytes = b"") -> Job:
         """Dispatch a parameterized job, or launch a periodic one now, and return the child. It is stopped with it."""
@@ -238,6 +252,17 @@ class Job(BaseJob):
         if inputs:
             self._inputs[version] = inputs
 
+    def _note_new_version(self, spec: Json, stored: Json, inputs: JobInputs | None) -> None:
+        if stored["Version"] != self.version:  # Nomad stores none for an unchanged job
+            self._changes.note_version(stored["JobModifyIndex"], (name for name, _ in services_of(self.spec)))
+        self._note_version(spec, stored["Version"], inputs)
+        self._note_change()
+
+    def _note_change(self) -> None:
+        super()._note_change()
+        self._crashes.note_change()
+        self._on_change(self)
+
     def _with_dispatched(self) -> list[Job]:
         return [self, *(job for child in self._dispatched for job in child._with_dispatched())]
 
@@ -253,10 +278,11 @@ class Job(BaseJob):
         for job in self._with_dispatched():
             job._crashes.save_crash()
         deadline = within if isinstance(within, Deadline) else Deadline.after(within)
+        self._changes.note_change()
         Stop(self).run(deadline, purge=purge)
 
 
-@contextmanager
+@with_block
 def submitted(
     nomad: NomadClient,
     source: Source,
@@ -268,13 +294,17 @@ def submitted(
     stop_within: float | Deadline = STOP_WITHIN,
     keep_id: bool = False,
     may_crash: bool | None = None,
-    **variables: Any,
+    variables: Mapping[str, Any] | None = None,
+    **more_variables: Any,
 ) -> Iterator[Job]:
     """Run a job on one server for the duration of a `with` block; `Cluster.submitted` explains the arguments."""
     __tracebackhide__ = True
     if not isinstance(keep_id, bool):
         raise UsageError(f"keep_id={keep_id!r}: expected True or False; name= sets the id")
-    inputs = JobInputs(as_source(source), count, datacenters, var_files, variables)
+    options = {"name": name, "count": count, "datacenters": datacenters, "var_files": var_files or None}
+    options |= {"keep_id": keep_id or None, "may_crash": may_crash}
+    given = variables_given(as_source(source), variables, more_variables, options)
+    inputs = JobInputs(as_source(source), count, datacenters, var_files, given)
     spec, suffix = inputs.parsed(nomad), secrets.token_hex(3)
     original = str(spec["ID"])
     job = Job(nomad, _as_copy(nomad, spec, name, suffix, keep_id=keep_id), original_id=original, may_crash=may_crash)
@@ -299,6 +329,9 @@ def submitted(
             note_allocations(error, job)
         if not isinstance(error, KeyboardInterrupt | SystemExit | GeneratorExit):
             note_failed_tasks(error, job)
+            note_tasks(error, job)
+            if job._postponed.postpone(partial(job.stop, within=stop_within), error):
+                raise
         try:
             job.stop(within=stop_within)
         except Exception as second:
@@ -332,10 +365,12 @@ def prepare(
     count: int | None = None,
     datacenters: Sequence[str] | None = None,
     var_files: Sequence[str | Path] = (),
-    **variables: Any,
+    variables: Mapping[str, Any] | None = None,
+    **more_variables: Any,
 ) -> Json:
     """Parse a job as `submitted` does, without submitting it. Raises UsageError and AgentApiError."""
-    spec = JobInputs(source, count, datacenters, var_files, variables).parsed(nomad)
+    given = variables_given(source, variables, more_variables, {"name": name, "count": count})
+    spec = JobInputs(source, count, datacenters, var_files, given).parsed(nomad)
     return _as_copy(nomad, spec, name, secrets.token_hex(3))
 
 

@@ -53,6 +53,18 @@ def parse(
 
     Only a server fills in defaults, and only `with_defaults`.
     """
+    return parse_with(nomad, source, variables, var_files, with_defaults=with_defaults)
+
+
+def parse_with(
+    nomad: NomadClient,
+    source: str | Path,
+    variables: Mapping[str, Any],
+    var_files: Sequence[str | Path],
+    *,
+    with_defaults: bool = True,
+) -> Json:
+    """Do as `parse`, with variables of any name."""
     job_source = read_source(source)
     if job_source.is_bundled:
         line = f"the bundled job {source} is used: no such file is in the current directory, or beside the test"

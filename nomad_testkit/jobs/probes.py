@@ -8,7 +8,7 @@ import re
 import secrets
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from ipaddress import ip_address
 from itertools import cycle, islice
@@ -20,6 +20,7 @@ from nomad_testkit.errors import AgentApiError, UsageError, near_miss
 from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs import probe_image
 from nomad_testkit.jobs.job import STOP_WITHIN, Job
+from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, pending_on, wait_until
 from nomad_testkit.words import limited
 
@@ -61,7 +62,7 @@ class JobCluster(Protocol):
     def submitted(self, job: str, **overrides: Any) -> AbstractContextManager[Job]: ...
 
 
-@contextmanager
+@with_block
 def probe_job(
     cluster: JobCluster,
     kind: Kind,

@@ -73,12 +73,9 @@ class Stop:
             if isinstance(waits, Pending):
                 return waits
         ids = [str(job["ID"]) for job in jobs if job["ID"] != self._job.id]
-        left = [
-            allocation
-            for job_id in (self._job.id, *ids)
-            for allocation in self._job.nomad.job_allocations(job_id)
-            if allocation["ClientStatus"] not in ENDED
-        ]
+        every = [one for job_id in (self._job.id, *ids) for one in self._job.nomad.job_allocations(job_id)]
+        self._job._changes.allocation_ids.update(allocation["ID"] for allocation in every)
+        left = [allocation for allocation in every if allocation["ClientStatus"] not in ENDED]
         dead = self._dead_nodes() if left else ()
         left = [allocation for allocation in left if allocation["NodeID"] not in dead]
         # A job that is purged before its last evaluation can leave a deployment, of which servers of 1.11.3 crash.

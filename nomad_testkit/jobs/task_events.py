@@ -7,6 +7,8 @@ from collections.abc import Mapping, Sequence
 from itertools import takewhile
 from typing import Any
 
+from nomad_testkit.jobs.intended_exits import is_success
+
 _SIGNALED = "Restart Signaled"
 _CAUSES = (
     "Disk Resources Exceeded",
@@ -91,3 +93,20 @@ def out_of_memory(event: Mapping[str, Any], task: Mapping[str, Any]) -> str:
     if memory and most > 0:  # only the scheduler's configuration tells whether memory_max applies
         limit += f", or {most} MB with memory oversubscription"
     return f" ({'' if certain else 'probably '}out of memory: killed at its memory limit{limit})"
+
+
+def described_events(state: Mapping[str, Any]) -> list[str]:
+    """List the events in a task's state, such as ``Terminated: Exit Code: 3``."""
+    return [f"{event['Type']}: {event['DisplayMessage']}" for event in state.get("Events") or ()]
+
+
+def why_unfinished(state: Mapping[str, Any]) -> str:
+    """Say why a task that has ended has not done its work; empty if it has exited with 0 by itself."""
+    events = state.get("Events") or ()
+    end = next((event for event in reversed(events) if event.get("Type") == "Terminated"), None)
+    if end is None:
+        return "has not run"
+    if _stopped_by_nomad(events, end):
+        reason = next(event for event in reversed(events) if event.get("Type") in ("Killing", _SIGNALED))
+        return f"was stopped by Nomad ({' '.join(str(reason.get('DisplayMessage')).split())})"
+    return "" if is_success(end) else f"has failed ({end.get('DisplayMessage')})"

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 MOST_TASKS = 3
+STREAMS = ("stderr", "stdout")
 _BYTES, _LINES, _WIDTH = 1 << 15, 10, 200
 _ATTRIBUTE = "_nomad_testkit_task_outputs"
 _CONTROL = re.compile(r"\x1b\[[0-9;]*[A-Za-z]|[\x00-\x08\x0b-\x1f\x7f-\x9f]")
@@ -27,7 +28,7 @@ _COMPLAINT = re.compile(r"error|fail|fatal|panic|exception|denied|not found|no s
 
 @dataclass(frozen=True, slots=True)
 class TaskOutput:
-    """The end of a task's standard error, or else of its standard output; redacted."""
+    """The end of a task's standard error or standard output, or its events; redacted."""
 
     job: str
     allocation: str
@@ -82,13 +83,18 @@ def _has_failed(state: Mapping[str, Any]) -> bool:
 def read_output(nomad: NomadClient, alloc: Mapping[str, Any], task: str) -> TaskOutput | None:
     """Read the end of a task's output; None if it has none, or if Nomad does not return it."""
     with suppress(AgentApiError):
-        for stream in ("stderr", "stdout"):
-            text = nomad.in_namespace(alloc["Namespace"]).logs(alloc["ID"], task, stream=stream, last=_BYTES)
-            if len(text.encode()) >= _BYTES:  # the cut may have separated a secret from its name
-                text = text.partition("\n")[2]
-            if (output := TaskOutput(alloc["JobID"], alloc["ID"], task, stream, redact(text))).lines:
+        for stream in STREAMS:
+            if (output := read_stream(nomad, alloc, task, stream)).lines:
                 return output
     return None
+
+
+def read_stream(nomad: NomadClient, alloc: Mapping[str, Any], task: str, stream: str) -> TaskOutput:
+    """Read the end of a task's stdout or stderr. Raises AgentApiError."""
+    text = nomad.in_namespace(alloc["Namespace"]).logs(alloc["ID"], task, stream=stream, last=_BYTES)
+    if len(text.encode()) >= _BYTES:  # the cut may have separated a secret from its name
+        text = text.partition("\n")[2]
+    return TaskOutput(alloc["JobID"], alloc["ID"], task, stream, redact(text))
 
 
 def note_failed_tasks(error: BaseException, job: BaseJob) -> None:
@@ -105,9 +111,14 @@ def note_failed_tasks(error: BaseException, job: BaseJob) -> None:
     for note in map(str, outputs):
         if note not in notes_of(error):
             error.add_note(note)
+    keep_outputs(error, outputs)
+
+
+def keep_outputs(error: BaseException, outputs: Sequence[TaskOutput]) -> None:
+    """Attach outputs to an error, for the evidence of the test that it fails."""
     setattr(error, _ATTRIBUTE, [*outputs_of(error), *outputs])
 
 
 def outputs_of(error: BaseException) -> Sequence[TaskOutput]:
-    """Return the outputs that `note_failed_tasks` has added to an error."""
+    """Return the outputs that are attached to an error."""
     return getattr(error, _ATTRIBUTE, ())

@@ -118,6 +118,17 @@ def is_batch(spec: Json) -> bool:
     return spec["Type"] in ("batch", "sysbatch")
 
 
+def main_tasks(tasks: Iterable[Json]) -> list[str]:
+    """Name the tasks that do a group's work: its leader, at whose end Nomad stops the others, or all but hooks."""
+    main = [task for task in tasks if not (task.get("Lifecycle") or {}).get("Hook")]
+    return [task["Name"] for task in [task for task in main if task.get("Leader")] or main]
+
+
+def started_tasks(states: Mapping[str, Json]) -> set[str]:
+    """Return the tasks that have run, and so have a log. Nomad reports the year 1 as the start of the others."""
+    return {name for name, state in states.items() if not str(state.get("StartedAt") or "0001").startswith("0001")}
+
+
 def tasks_of(spec: Json, allocations: Iterable[Json]) -> Iterator[Task]:
     """List the tasks of a job's current version, without hooks: those may fail until what they wait for is there."""
     groups = {group["Name"]: group for group in spec["TaskGroups"]}

@@ -160,7 +160,12 @@ def cluster_of(item: pytest.Item) -> Any:
     definitions = _definitions(getattr(item, "_request", None))
     users = item.config.stash.get(_users, ())
     used = _CLUSTER in definitions or any(definition in users for definition in definitions.values())
-    return item.config.stash.get(_current, None) if used else None
+    return current_cluster(item.config) if used else None
+
+
+def current_cluster(config: pytest.Config) -> Any:
+    """Return the value of nomad_cluster; None unless the fixture is set up."""
+    return config.stash.get(_current, None)
 
 
 def _definitions(request: Any) -> Mapping[str, pytest.FixtureDef[Any]]:

@@ -35,9 +35,7 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_exception_interact(node: Any, call: pytest.CallInfo[Any], report: pytest.TestReport) -> None:
     """Print why a test failed and how to enter its cluster, and wait for the user."""
     config: pytest.Config = node.config
-    settings = config.stash[SETTINGS]
-    pauses = isinstance(settings, Settings) and settings.pause
-    if not isinstance(node, pytest.Item) or not (pauses or config.getoption("usepdb", False)):
+    if not isinstance(node, pytest.Item) or not has_prompt(config):
         return
     cluster = cluster_of(node)
     if cluster is None or not hasattr(cluster, "run_id"):
@@ -53,11 +51,21 @@ def pytest_exception_interact(node: Any, call: pytest.CallInfo[Any], report: pyt
         for line in ways_in(cluster):
             reporter.write_line(line)
         reporter.flush()
-        if pauses and wait_for_user():
+        if _pauses(config) and wait_for_user():
             node.session.shouldstop = "the run was ended at a failing test"
     finally:
         if capture is not None:
             capture.resume()
+
+
+def has_prompt(config: pytest.Config) -> bool:
+    """Return whether a failing test waits for the user."""
+    return _pauses(config) or bool(config.getoption("usepdb", False))
+
+
+def _pauses(config: pytest.Config) -> bool:
+    settings = config.stash[SETTINGS]
+    return isinstance(settings, Settings) and settings.pause
 
 
 def ways_in(cluster: Cluster) -> Sequence[str]:

@@ -275,6 +275,7 @@ def test_children_are_dispatched_and_launched(nomad_cluster: Cluster, space: str
     periodic = hcl(prints, job=batch + 'periodic { cron = "@yearly" }', group=NO_SECOND_TRY)
     with nomad_cluster.submitted(parameterized) as job, nomad_cluster.submitted(periodic) as yearly:
         child, launch = job.dispatch(meta={"day": "monday"}, payload="hello"), yearly.dispatch()
+        assert len({launch.id, yearly.dispatch().id, yearly.dispatch().id}) == 3
         wait_until("its output", lambda: list(child.logs().values()) == ["monday\nhello"], within=SECONDS)
         nomad_cluster.require(BatchCompleted(child), BatchCompleted(launch), within=SECONDS)
         wait_until("its end", lambda: child.status == "dead", within=SECONDS)
@@ -298,3 +299,46 @@ def test_a_page_is_fetched_and_a_time_out_lists_the_allocations(nomad_cluster: C
         run()
     listed = full_message(late.value).partition("the allocations of probe-http-")[2]
     assert re.search(r" on (nomad_)?clients-\d+ is running", listed)
+
+
+def test_a_slow_task_is_restarted_and_a_system_jobs_allocation_is_replaced(nomad_cluster: Cluster) -> None:
+    """Nomad responds to a restart only after the task has exited, here later than the clients' time-out."""
+    script = "trap 'echo reloaded' HUP; trap 'test -e slow || exit' INT; echo ready; while :; do sleep 0.2; done"
+    text = hcl(f'command = "/bin/sh"\nargs = ["-c", "{script}"]', job='type = "system"', task='kill_timeout = "11s"')
+    with nomad_cluster.submitted(text, may_crash=True) as job:
+        allocation = wait_until("an allocation", job.running, within=SECONDS)[0]
+        wait_until("its traps", allocation.logs, within=SECONDS)
+        with pytest.raises(UsageError, match="found 'HUB'; did you mean SIGHUP"):
+            allocation.signal("HUB")
+        allocation.signal("HUP")
+        wait_until("a reload", lambda: "reloaded" in allocation.logs(), within=SECONDS)
+        allocation.run("touch slow")
+        allocation.restart()
+        assert allocation.restarts == 1
+
+        wait_until("its start", lambda: allocation.logs().count("ready") == 2, within=SECONDS)
+        allocation.run("rm slow")
+        allocation.stop()
+        nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
+        on_its_client = [one.id for one in job.running() if one["NodeID"] == allocation["NodeID"]]
+        assert on_its_client not in ([], [allocation.id])
+
+
+def test_a_missing_program_is_named_and_does_not_hang_the_task(nomad_cluster: Cluster) -> None:
+    text = hcl(task='env = { "with-dash" = "kept" }').replace("raw_exec", "exec").replace("memory = 16", "memory = 64")
+    with nomad_cluster.submitted(text, may_crash=True) as job:
+        [allocation] = wait_until("an allocation", job.running, within=SECONDS)
+        for program in ("/bin/no-such", "no-such"):
+            with pytest.raises(CommandFailed, match=f"status 127: .*{program}: not found"):
+                allocation.run([program])
+        assert "with-dash=kept" in allocation.run(["env"]).stdout
+
+
+def test_a_deployment_that_cannot_be_placed_fails_early(nomad_cluster: Cluster) -> None:
+    with (
+        nomad_cluster.submitted(
+            hcl(group='constraint {\nattribute = "${attr.kernel.name}"\nvalue = "plan9"\n}')
+        ) as job,
+        pytest.raises(CheckFailed, match=r"(?s)cannot be placed: group 'one': .*plan9.*Waiting longer cannot help"),
+    ):
+        nomad_cluster.require(DeploymentSucceeds(job), within=SECONDS)

@@ -287,6 +287,10 @@ class NomadClient(AgentClient, OldNomadClient):
         response = self._session.fetch("GET", f"/v1/client/fs/stream/{in_path(alloc_id)}", params=params)
         return data_of_frames(response.text, response.url).decode(errors="replace")
 
+    def stat_file(self, alloc_id: str, path: str) -> Json:
+        """Describe a file below an allocation's directory (GET /v1/client/fs/stat/:id)."""
+        return dict(self._read(f"/v1/client/fs/stat/{in_path(alloc_id)}", {"path": path}))
+
     def execute(self, alloc_id: str, task: str, command: Sequence[str], *, timeout: float) -> tuple[int, str, str]:
         """Run a command in a task, and return its status, stdout and stderr. Raises TimeoutError."""
         *_, output = self._exec(alloc_id, task, command, timeout)
@@ -306,6 +310,11 @@ class NomadClient(AgentClient, OldNomadClient):
             where, stderr = f"task {task} of allocation {alloc_id[:8]}", output.stderr.decode(errors="replace")
             raise CommandFailed(where, redact(shlex.join(command)), output.status, "", redact(stderr))
         return output.stdout.partition(b"\n")[0].decode(errors="replace")
+
+    def restart_allocation(self, alloc_id: str, task: str, *, stops_within: float) -> None:
+        """Restart one task, or all for an empty name. Nomad responds once they have exited, within some seconds."""
+        path = f"/v1/client/allocation/{in_path(alloc_id)}/restart"
+        self._session.fetch("PUT", path, json={"TaskName": task}, timeout=stops_within + _EXEC_SECONDS)
 
     def allocation_checks(self, alloc_id: str) -> list[Json]:
         """List the checks of the services that Nomad itself registers (GET /v1/client/allocation/:id/checks)."""

@@ -508,3 +508,28 @@ def test_a_job_waits_while_the_ports_of_other_allocations_collide(dimension: str
             for metric in (evaluation["FailedTGAllocs"] or {}).values():
                 metric["DimensionExhausted"] = {dimension: 1}
     assert AllocationsRunning(cluster.job).verdict(cluster) == expected
+
+
+def ended(*kinds: str, code: int = 0) -> dict[str, Any]:
+    listed = [{"Type": kind, "DisplayMessage": kind, "Details": {"exit_code": str(code)}} for kind in kinds]
+    return {"State": "dead", "Events": listed}
+
+
+@pytest.mark.parametrize(
+    ("main", "why"),
+    [
+        (ended("Started", "Terminated"), ""),
+        (ended("Started", "Restart Signaled", "Terminated", "Started", "Signaling", "Terminated"), ""),
+        (ended("Started", "Killing", "Terminated", "Killed"), "was stopped by Nomad (Killing)"),
+        (ended("Started", "Terminated", code=130), "has failed (Terminated)"),
+        (ended("Received", "Killing"), "has not run"),
+    ],
+)
+@pytest.mark.parametrize("other", [{"Lifecycle": {"Hook": "prestart", "Sidecar": True}}, {}])
+def test_only_main_tasks_that_exit_by_themselves_complete(
+    main: dict[str, Any], why: str, other: dict[str, Any]
+) -> None:
+    group = {"Tasks": [{"Name": "main", "Leader": not other}, {"Name": "other", **other}]}
+    tasks = {"main": main, "other": ended("Started", "Killing", "Terminated", code=130)}
+    parsed = ParsedAllocation.parse(RUNNING | {"ClientStatus": "complete", "TaskStates": tasks}, group, finite=True)
+    assert (parsed.complete, why in str(parsed)) == (not why, True)

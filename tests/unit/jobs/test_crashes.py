@@ -253,7 +253,7 @@ def test_an_allocation_that_scaling_adds_counts_from_its_first_run(clock: Clock)
     scene = started(clock)
     clock.now += 60
     assert scene.passes_a_check() == Ok(None)
-    scene.watch.note_scaling()
+    scene.watch.note_change()
     scene.allocation |= {"ID": "b", "ClientStatus": "failed"}
     scene.event("Started", after=1)
     scene.exits(3, after=1)

@@ -14,6 +14,7 @@ import pytest
 from nomad_testkit.errors import JobError, UsageError
 from nomad_testkit.jobs.job import Job, submitted
 from nomad_testkit.jobs.owner import OWNER
+from nomad_testkit.old_names import warn_of_input
 
 Json = dict[str, Any]
 
@@ -156,3 +157,40 @@ def test_an_allocation_runs_once_its_main_task_does(
     nomad.job_allocations.return_value = [listed]
     job = Job(nomad, {"ID": "shop", "TaskGroups": [{"Name": "g", "Tasks": tasks}]})
     assert job.running() == ([listed] if is_listed else [])
+
+
+HIDING = 'variable "name" {}\nvariable "count" {}\nvariable "var_files" {}\njob "shop" {}'
+
+
+def variables_in(job: Job) -> list[str]:
+    return sorted(job.spec["Meta"]["variables"].splitlines())
+
+
+def test_variables_may_have_the_names_of_options(nomad: Mock) -> None:
+    with submitted(nomad, HIDING, name="id", variables={"name": "a", "count": 5, "var_files": "f"}) as job:
+        assert (job.id[:3], job.count) == ("id-", 2)
+        job.update(count=3, variables={"name": "b"})
+        assert variables_in(job) == ["count = 5", 'name = "b"', 'var_files = "f"']
+
+
+def test_an_option_that_hides_a_variable_gets_a_warning(nomad: Mock) -> None:
+    warn_of_input.cache_clear()
+    with (
+        pytest.warns(UserWarning, match=r"count= is an option.*write variables=\{'count': ...\}"),
+        submitted(nomad, HIDING, count=2, variables={"name": "a", "var_files": "f"}) as job,
+    ):
+        assert job.count == 4
+
+
+def test_a_variable_called_variables_stays_a_keyword(nomad: Mock) -> None:
+    with submitted(nomad, 'variable "variables" {}\njob "shop" {}', variables={"a": 1}) as job:
+        assert variables_in(job)[0].startswith("variables = {")
+
+
+@pytest.mark.parametrize(
+    ("given", "message"),
+    [({"variables": ["word"]}, "expected a dictionary"), ({"variables": {"word": 1}, "word": 2}, "two for word")],
+)
+def test_unclear_variables_are_refused(nomad: Mock, given: Json, message: str) -> None:
+    with pytest.raises(UsageError, match=message), submitted(nomad, TEXT, **given):
+        pass

@@ -1,0 +1,109 @@
+"""Tell a cluster's jobs where a test begins and ends, and warn of a job or a fault that a test never entered."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from nomad_testkit.plugin.evidence_hooks import cluster_of, current_cluster
+from nomad_testkit.plugin.pausing import has_prompt
+from nomad_testkit.slips import Block, collected_blocks
+
+if TYPE_CHECKING:
+    from nomad_testkit.jobs.own_jobs import OwnJobs
+
+_running = pytest.StashKey["pytest.Item | None"]()
+"""The test whose setup or call is running."""
+_blocks = pytest.StashKey[list[Block]]()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+    """Begin a test."""
+    __tracebackhide__ = True
+    if own := _own_jobs(current_cluster(item.config)):
+        own.begin_test()
+    with _phase(item):
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(
+    fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest
+) -> Generator[None, object, object]:
+    """Begin the test in a cluster that is only deployed for it."""
+    __tracebackhide__ = True
+    value = yield
+    item = request.config.stash.get(_running, None)
+    if fixturedef.argname == "nomad_cluster" and item and (own := _own_jobs(value)):
+        own.begin_test()
+        _postpone_stops(own, item)
+    return value
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+    """Warn of what a passing test has not entered; a failing one may not have got that far."""
+    __tracebackhide__ = True
+    with _phase(item):
+        yield
+    for block in item.stash[_blocks]:
+        if not block.was_entered():
+            text = f"nomad_testkit: {block.what} had no effect, because no `with` block has entered it"
+            warnings.warn_explicit(text, UserWarning, block.file, block.line)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+    """End a test after its fixtures, which may check that its services are gone."""
+    __tracebackhide__ = True
+    item.stash[_blocks] = []
+    try:
+        return (yield)
+    finally:
+        if own := _own_jobs(current_cluster(item.config)):
+            own.end_test()
+
+
+@contextmanager
+def _phase(item: pytest.Item) -> Iterator[None]:
+    """Cover the setup or the call of a test. At a failure, the jobs of its fixtures still run."""
+    __tracebackhide__ = True
+    item.config.stash[_running] = item
+    if own := _own_jobs(current_cluster(item.config)):
+        _postpone_stops(own, item)
+    try:
+        with collected_blocks() as blocks:
+            yield
+    except (Exception, pytest.fail.Exception) as error:
+        _note_open_jobs(error, item)
+        raise
+    finally:
+        item.config.stash[_running] = None
+        if own := _own_jobs(current_cluster(item.config)):
+            own.postponed.keep()
+    item.stash.setdefault(_blocks, []).extend(blocks)
+
+
+def _postpone_stops(own: OwnJobs, item: pytest.Item) -> None:
+    if has_prompt(item.config):
+        # A finalizer runs before those of the test's fixtures, and also if the user quits at the prompt.
+        own.postponed.at_teardown = item.addfinalizer
+
+
+def _note_open_jobs(error: BaseException, item: pytest.Item) -> None:
+    if own := _own_jobs(cluster_of(item)):
+        from nomad_testkit.jobs.task_records import note_tasks
+
+        for job in list(own.submitted):
+            note_tasks(error, job)
+
+
+def _own_jobs(cluster: object) -> OwnJobs | None:
+    """Return None without a cluster, and for whatever else an overridden fixture may return."""
+    own: OwnJobs | None = vars(cluster).get("_own_jobs") if hasattr(cluster, "__dict__") else None
+    return own

@@ -1,0 +1,371 @@
+"""Every verb that changes a job, against every check of jobs and services, with both service providers.
+
+A case asks all checks from the moment at which its verb returns. None that should fail may pass even once. `require`
+is not used, since its watch for crashes would make up for a check that passes too early.
+"""
+
+import secrets
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+from eventually import SECONDS, eventually
+
+from nomad_testkit import Cluster, Job, wait_until
+from nomad_testkit.checks import (
+    AllocationsRunning,
+    BatchCompleted,
+    Check,
+    DeploymentSucceeds,
+    Ok,
+    Pending,
+    Registered,
+    RunsElsewhere,
+    ServiceGone,
+    ServiceHealthy,
+    ServiceReachable,
+    ServiceResolves,
+    Spread,
+)
+from nomad_testkit.cluster.check import Settling, seen_in, verdicts
+
+pytestmark = pytest.mark.nomad_topology("colocated", "encrypted")
+
+PROVIDERS = ("consul", "nomad")
+GROUP = """
+  group "PROVIDER" {
+    count = var.size
+    restart {
+      attempts = 0
+      mode     = "fail"
+    }
+    reschedule {
+      attempts  = 0
+      unlimited = false
+    }
+    UPDATE
+    network {
+      port "http" {}
+      port "closed" {}
+    }
+    service {
+      name     = "${var.service}-PROVIDER"
+      provider = "PROVIDER"
+      port     = var.port
+      tags     = [var.tag]
+      check {
+        type     = "tcp"
+        port     = var.port
+        interval = "3s"
+        timeout  = "1s"
+      }
+    }
+    task "main" {
+      driver = "raw_exec"
+      config { command = var.program }
+      env { RELEASE = var.release }
+      resources {
+        cpu    = 20
+        memory = 64
+      }
+    }
+  }
+"""
+HEAD = """
+variable "service" {}
+variable "program" {}
+variable "size" { default = 1 }
+variable "canary" { default = 0 }
+variable "port" { default = "http" }
+variable "tag" { default = "a" }
+variable "release" { default = "1" }
+"""
+SERVES = """#!/bin/sh
+trap : HUP
+trap 'kill $server' USR1
+trap 'exit $(cat "$0.status")' USR2
+python3 -m http.server "$NOMAD_PORT_http" &
+server=$!
+while :; do sleep 1 & wait $!; done
+"""
+SOUND, DEAF, DEAD = "sound", "deaf", "dead"
+"""After the change, a task works, runs without listening, or does not run."""
+
+
+def job_text(head: str = "") -> str:
+    update = "" if head else 'update {\ncanary = var.canary\nmin_healthy_time = "1s"\n}'
+    groups = "".join(GROUP.replace("PROVIDER", provider).replace("UPDATE", update) for provider in PROVIDERS)
+    return f'{HEAD}job "table" {{\n{head}\n{groups}}}'
+
+
+@dataclass
+class Case:
+    cluster: Cluster
+    outcome: str
+    name: str
+    blocks: ExitStack
+    changed: tuple[str, ...] = PROVIDERS
+    """The groups that the verb has changed."""
+
+    @property
+    def program(self) -> str:
+        return f"/var/tmp/{self.name}"
+
+    def write(self, suffix: str, text: str) -> None:
+        for host in self.cluster.nomad_clients:
+            path = self.program + suffix
+            host.run(f"cat >{path}.new <<'END'\n{text}\nEND\nchmod 755 {path}.new; mv {path}.new {path}")
+
+    def spoil(self) -> None:
+        """Decide the fate of the tasks that start from now on."""
+        if self.outcome == DEAF:
+            self.write("", "#!/bin/sh\nexec sleep 1000")
+        if self.outcome == DEAD:
+            for host in self.cluster.nomad_clients:
+                host.run(f"rm {self.program}")
+
+    def submit(self, head: str = "", **variables: Any) -> Job:
+        given = {"service": self.name, "program": self.program, **variables}
+        return self.blocks.enter_context(self.cluster.submitted(job_text(head), may_crash=True, **given))
+
+    def healthy(self, job: Job, count: int = 1) -> Job:
+        services = [ServiceHealthy(f"{self.name}-{provider}", count) for provider in PROVIDERS]
+        self.cluster.require(AllocationsRunning(job), *services, within=SECONDS)
+        if job.spec["Type"] == "service":
+            self.cluster.require(DeploymentSucceeds(job), within=SECONDS)
+        return job
+
+
+@pytest.fixture
+def case(nomad_cluster: Cluster, outcome: str) -> Iterator[Case]:
+    with ExitStack() as blocks:
+        made = Case(nomad_cluster, outcome, f"table-{secrets.token_hex(3)}", blocks)
+        made.write("", SERVES)
+        yield made
+    for host in nomad_cluster.nomad_clients:
+        host.run(f"rm -f {made.program}*")
+
+
+def update(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    case.spoil()
+    job.update(release="2")
+    return job
+
+
+def update_in_place(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    job.update(tag="b", port="http" if case.outcome == SOUND else "closed")
+    return job
+
+
+def revert(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    job.update(release="2")
+    case.healthy(job)
+    case.spoil()
+    job.revert()
+    return job
+
+
+def scale(case: Case, group: str = "consul") -> Job:
+    """Only one group, since Nomad scales the next only after the deployment of the first."""
+    job = case.healthy(case.submit())
+    case.spoil()
+    job.scale(2, group=group)
+    case.changed = (group,)
+    return job
+
+
+def scale_with_nomad(case: Case) -> Job:
+    return scale(case, "nomad")
+
+
+def promote(case: Case) -> Job:
+    job = case.healthy(case.submit(size=2, canary=1), 2)
+    job.update(release="2")
+    for count in (1, 3):  # with and without the allocations that the canary is to replace
+        case.cluster.require(*(ServiceHealthy(f"{case.name}-{one}", count) for one in PROVIDERS), within=SECONDS)
+    case.spoil()
+    job.promote(within=SECONDS)
+    return job
+
+
+def dispatch(case: Case) -> Job:
+    job = case.submit('type = "batch"\nparameterized {}')
+    case.spoil()
+    return job.dispatch()
+
+
+def restart(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    case.spoil()
+    for allocation in job.running():
+        allocation.restart()
+    return job
+
+
+def signal(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    for allocation in job.running():
+        allocation.signal({SOUND: "HUP", DEAF: "SIGUSR1", DEAD: "SIGKILL"}[case.outcome])
+    return job
+
+
+def stop_allocation(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    case.spoil()
+    for allocation in job.running():
+        allocation.stop()
+    return job
+
+
+def stop_job(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    job.stop(purge=False)
+    return job
+
+
+KEEP_THEIR_DEPLOYMENT = (restart, signal, stop_allocation)
+IN_CI = {(update_in_place, SOUND), (update, DEAF), (signal, DEAF), (restart, DEAD)}
+ROWS = [
+    *(
+        (verb, outcome)
+        for verb in (update, revert, scale, scale_with_nomad, promote, dispatch)
+        for outcome in (SOUND, DEAF, DEAD)
+    ),
+    *((verb, outcome) for verb in KEEP_THEIR_DEPLOYMENT for outcome in (SOUND, DEAF, DEAD)),
+    *((update_in_place, SOUND), (update_in_place, DEAF), (stop_job, DEAD)),
+]
+
+
+def expected(case: Case, verb: Callable[[Case], Job], job: Job) -> dict[Check[Any], bool]:
+    """Return whether each check has to pass."""
+    runs, serves, count = case.outcome != DEAD, case.outcome == SOUND, job.groups[case.changed[0]]
+    table: dict[Check[Any], bool] = {
+        AllocationsRunning(job): runs,
+        Spread(job, 1): runs,
+        RunsElsewhere(job, ("another-node",)): runs,
+    }
+    if "consul" in case.changed:
+        table[Registered(f"{case.name}-consul", count)] = serves
+    if verb is not dispatch:
+        table[DeploymentSucceeds(job)] = serves or verb in KEEP_THEIR_DEPLOYMENT
+    for name in (f"{case.name}-{provider}" for provider in case.changed):
+        services = (ServiceHealthy(name, count), ServiceHealthy(name), ServiceResolves(name), ServiceReachable(name))
+        table |= dict.fromkeys(services, serves)
+        table[ServiceGone(name)] = not runs and count == 1
+    return table
+
+
+def has_taken_effect(case: Case, job: Job) -> bool:
+    """Ask Nomad and Consul themselves whether a defect shows by now."""
+    if case.outcome == DEAD:
+        failed = {one.group for one in job.allocations() if one["ClientStatus"] == "failed"}
+        return failed == set(case.changed) or job.status == "dead"
+    if case.outcome == DEAF:
+        current = [one for one in job.running() if one.version == job.version]
+        in_nomad = [check["Status"] for one in current for check in job.nomad.allocation_checks(one.id)]
+        entries = case.cluster.consul.health(f"{case.name}-consul")
+        own = [entry for entry in entries if any(one.id in entry["Service"]["ID"] for one in current)]
+        in_consul = [check["Status"] for one in own for check in one["Checks"]]
+        fails = {"nomad": "failure" in in_nomad, "consul": "critical" in in_consul}
+        return all(fails[provider] for provider in case.changed)
+    return True
+
+
+def judge_all(cluster: Cluster, table: dict[Check[Any], bool], is_over: Callable[[], bool]) -> None:
+    passed = set()
+
+    def look() -> Ok[None] | Pending:
+        was_over = is_over()
+        asked = [check for check in table if check not in passed]
+        answers = dict(zip(asked, verdicts(cluster, asked), strict=True))
+        passed.update(check for check, verdict in answers.items() if isinstance(verdict, Ok))
+        assert not [f"{check}: {seen_in(answers[check])}" for check in passed if not table[check]]
+        left = [check for check in asked if check not in passed]
+        awaited = [check for check in left if table[check] or isinstance(answers[check], Settling)]
+        if awaited or not was_over:
+            return Pending("; ".join(f"{check}: {seen_in(answers[check])}" for check in awaited))
+        return Ok(None)
+
+    wait_until("the verdicts", look, within=SECONDS)
+
+
+@pytest.mark.parametrize(
+    ("verb", "outcome"), [pytest.param(*row, marks=() if row in IN_CI else pytest.mark.extensive) for row in ROWS]
+)
+def test_checks_judge_a_job_as_it_is_after_a_change(case: Case, verb: Callable[[Case], Job]) -> None:
+    job = verb(case)
+    judge_all(case.cluster, expected(case, verb, job), lambda: has_taken_effect(case, job))
+
+
+def finish(case: Case, job: Job, status: int) -> None:
+    """Let the tasks of a batch job exit by themselves."""
+    case.healthy(job, job.groups["consul"])
+    case.write(".status", str(status))
+    for allocation in job.running():
+        allocation.signal("USR2")
+
+
+BATCH_VERBS: dict[str, Callable[[Job], object]] = {
+    "update": lambda job: job.update(release="3"),
+    "revert": lambda job: job.revert(),
+    "scale": lambda job: job.scale(2),
+    "restart": lambda job: [allocation.restart() for allocation in job.running()],
+    "signal": lambda job: [allocation.signal("HUP") for allocation in job.running()],
+    "dispatch": lambda job: job.dispatch(),
+}
+
+
+@pytest.mark.extensive
+@pytest.mark.parametrize("outcome", [SOUND, DEAD])
+@pytest.mark.parametrize("verb", BATCH_VERBS)
+def test_a_batch_job_completes_after_a_change(case: Case, verb: str) -> None:
+    job = case.submit('type = "batch"' + ("\nparameterized {}" if verb == "dispatch" else ""))
+    if verb in ("update", "revert"):  # the earlier versions have completed
+        finish(case, job, 0)
+        case.cluster.require(BatchCompleted(job), within=SECONDS)
+        job.update(release="2")
+        finish(case, job, 0)
+        case.cluster.require(BatchCompleted(job), within=SECONDS)
+    elif verb != "dispatch":
+        case.healthy(job)
+    child = BATCH_VERBS[verb](job)
+    job = child if isinstance(child, Job) else job
+    assert not BatchCompleted(job).verdict(case.cluster)
+    finish(case, job, 0 if case.outcome == SOUND else 3)
+    judge_all(case.cluster, {BatchCompleted(job): case.outcome == SOUND}, lambda: job.status == "dead")
+
+
+@pytest.mark.parametrize("outcome", [DEAF])
+def test_only_the_instances_of_the_tests_jobs_count(case: Case) -> None:
+    def checks(count: int) -> list[Check[Any]]:
+        names = [f"{case.name}-{provider}" for provider in PROVIDERS]
+        return [
+            one
+            for name in names
+            for one in (ServiceHealthy(name, count), ServiceResolves(name), ServiceReachable(name))
+        ]
+
+    cluster = case.cluster
+    other = Cluster.from_description(cluster.describe(), target=cluster.target)  # as another worker has it
+    case.blocks.callback(other.close)
+    twin = Case(other, SOUND, case.name, case.blocks)
+    twin.healthy(twin.submit())
+    cluster.require(*checks(1), within=SECONDS)  # not the test's name, so all instances count
+
+    with ExitStack() as blocks:
+        own = Case(cluster, SOUND, case.name, blocks)
+        own.submit()
+        own.submit()
+        cluster.require(*checks(2), within=SECONDS)
+    cluster.require(*(ServiceGone(f"{case.name}-{provider}") for provider in PROVIDERS), within=SECONDS)
+
+    case.spoil()
+    job = case.submit()
+    eventually("its tasks", lambda: len(job.running()) == len(PROVIDERS))
+    judge_all(cluster, dict.fromkeys(checks(1), False), lambda: has_taken_effect(case, job))
+    other.require(*checks(1), within=SECONDS)
