@@ -4,8 +4,17 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
 
 from nomad_testkit.cluster.host import Host
+
+T = TypeVar("T")
+
+
+def changes_hosts(operation: T) -> T:
+    """Mark a function or class, so that a test whose code refers to it has the cluster to itself from its start."""
+    operation._changes_hosts = True  # type: ignore[attr-defined]
+    return operation
 
 
 class Disturbances:
@@ -20,6 +29,8 @@ class Disturbances:
         """The ids of hosts whose failure has been reported; it must not count against the next server too."""
         self.had_agent_token: dict[str, bool] = {}
         """By the id of its host, whether a Consul agent had an accepted token before the first action."""
+        self.before_change: Callable[[], None] = lambda: None
+        """Waits until no other test uses the cluster; the plugin sets it for pytest-xdist's workers."""
 
     def touch(self, hosts: Iterable[Host]) -> None:
         """Record that what the servers know of some hosts may be out of date."""

@@ -28,6 +28,7 @@ def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iter
     >>> with step(cluster, f"replace {server}", server):  # doctest: +SKIP
     ...     ...
     """
+    cluster.disturbances.before_change()
     # A server's journal, which has its elections, is lost with the server.
     note_hosts(cluster, leaders=not drain and any(map([*cluster.consul_servers, *cluster.nomad_servers].count, hosts)))
     logger.info("step: %s", what)

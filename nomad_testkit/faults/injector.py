@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import UsageError
 from nomad_testkit.faults import agents, clock, disk, instances, network, traffic
 from nomad_testkit.faults.fault import Fault, checked_hosts
 from nomad_testkit.faults.repairs import raise_left
+from nomad_testkit.slips import expect_entry
 
 
+@changes_hosts
 class Faults:
     """The faults that can be made in one cluster; the fixture `nomad_faults` is one of these.
 
@@ -131,4 +135,5 @@ class Faults:
     def _keep(self, fault: Fault) -> Fault:
         fault.run_id = self._cluster.run_id
         self._made.append(fault)
+        expect_entry(f"the fault `{fault.what}`", lambda: fault._began is not None, sys._getframe(2))
         return fault

@@ -43,6 +43,11 @@ class FaultJournal:
             # A forked child needs its own: it does not hold its parent's lock.
             return cls._of.setdefault((os.getpid(), run_folder(cluster.run_id)), cls(run_folder(cluster.run_id)))
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether this process has nothing left to undo."""
+        return not self._kinds
+
     def record(self, kind: str, what: str, hosts: Sequence[str], facts: Mapping[str, Any]) -> str:
         """Record on disk what will have to be undone, and return its key.
 

@@ -132,6 +132,7 @@ class Repairs:
         This process runs `instead` if given, which may know more than the recorded facts. Raises FaultError or
         TestkitError if the folder cannot be written.
         """
+        cluster.disturbances.before_change()
         journal = FaultJournal.of(cluster)
         key = journal.record(undo.name, what, [host.instance_id for host in hosts], facts)
         end = cluster.disturbances.fault() if self._of_fault else lambda: None

@@ -15,6 +15,7 @@ from nomad_testkit.agents.clients.snapshots import check_snapshot, contains_keys
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import Listed
 from nomad_testkit.errors import AgentApiError, UsageError
@@ -67,6 +68,7 @@ def _save_nomad(cluster: Cluster) -> tuple[bytes, dict[str, bytes]]:
     return nomad, keys
 
 
+@changes_hosts
 def restore(cluster: Cluster, backup: Backup) -> None:
     """Restore a backup on a cluster, and wait until the cluster is healthy.
 

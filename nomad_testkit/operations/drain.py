@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.cluster.steps import draining
@@ -16,13 +16,15 @@ from nomad_testkit.errors import UsageError, did_you_mean
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.faults.changes import keep_ineligible, make_eligible
 from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 DRAIN_SECONDS = 120.0
 _NANOSECONDS = 1_000_000_000
 
 
-@contextmanager
+@changes_hosts
+@with_block
 def drained(cluster: Cluster, client: Host, *, deadline: float = DRAIN_SECONDS) -> Iterator[None]:
     """Move a client's allocations away (POST /v1/node/:id/drain), and leave it as eligible as it was before.
 

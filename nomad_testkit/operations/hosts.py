@@ -9,6 +9,7 @@ from typing import Any
 
 from nomad_testkit.cluster.arrivals import await_sizes
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import DeployError, Lacking, UsageError, did_you_mean
@@ -25,6 +26,7 @@ from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline
 
 
+@changes_hosts
 def replace_servers(cluster: Cluster, *, between: Callable[[], None] | None = None) -> None:
     """Replace all servers one by one, each once the cluster is healthy again.
 
@@ -34,6 +36,7 @@ def replace_servers(cluster: Cluster, *, between: Callable[[], None] | None = No
     if not servers:
         raise UsageError(f"expected servers to replace in {cluster.run_id}, found none that run")
     cluster.needs("ec2")
+    cluster.disturbances.before_change()
     instance_faults.require_replaceable(cluster, list(servers))
     for server in servers:
         with step(cluster, f"replace {server}", server):
@@ -44,6 +47,7 @@ def replace_servers(cluster: Cluster, *, between: Callable[[], None] | None = No
             between()
 
 
+@changes_hosts
 def scale(cluster: Cluster, group: str, count: int) -> None:
     """Scale a group of the example to `count` instances, and wait until the cluster is healthy at that size.
 
@@ -58,6 +62,7 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
     servers = group in {*cluster.roles.nomad_servers, *cluster.roles.consul_servers}
     count = integer(f"hosts of {group}", count, least=1 if servers else 0)
     cluster.needs("ec2")
+    cluster.disturbances.before_change()
     autoscaling: Any = as_target(cluster.target).client("autoscaling")
     with aws_errors_as(DeployError, f"{group} could not be scaled to {count}"):
         groups = scaling_groups(autoscaling, cluster.run_id)
@@ -132,6 +137,7 @@ def _protected(cluster: Cluster, group: Mapping[str, Any], hosts: Sequence[Host]
         yield
 
 
+@changes_hosts
 def cut_power(cluster: Cluster) -> None:
     """Stop all hosts at once, start them again, and wait until the cluster is healthy (a total power loss).
 

@@ -18,6 +18,7 @@ from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.agent_failure import AgentFailure
 from nomad_testkit.cluster.check import Unanswered, ask_every
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.downloads.agents import Agent, identify
@@ -47,6 +48,7 @@ _GUIDES = {
 }
 
 
+@changes_hosts
 def upgrade(cluster: Cluster, binary: Agent | Path, *, between: Callable[[Host], None] | None = None) -> None:
     """Upgrade one agent of a cluster in place: all servers but the leader, the leader, then all clients.
 

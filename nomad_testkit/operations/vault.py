@@ -9,13 +9,13 @@ import base64
 import json
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.host_state import node_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.downloads.agents.vault import get_vault
 from nomad_testkit.downloads.agents.versions import is_newer
@@ -26,6 +26,7 @@ from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.drain import node_ids_of
 from nomad_testkit.operations.equipment import Equipper
 from nomad_testkit.operations.health import WITHIN, await_leader
+from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
 
 if TYPE_CHECKING:
@@ -89,7 +90,8 @@ class Vault:
         return self._api.request(method, path, body)
 
 
-@contextmanager
+@changes_hosts
+@with_block
 def dev_vault(cluster: Cluster, *, progress: Progress = lambda line: None) -> Iterator[Vault]:
     """Start Vault for a block, and configure the cluster's Nomad agents for it, which restarts them before and after.
 

@@ -44,12 +44,14 @@ PARTS = (
     "nomad_testkit.plugin.moved_tests",
     "nomad_testkit.plugin.needs_hooks",
     "nomad_testkit.plugin.pausing",
+    "nomad_testkit.plugin.job_hooks",  # after the two that it imports
     "nomad_testkit.plugin.progress_hooks",
     "nomad_testkit.plugin.recovery_hooks",
     "nomad_testkit.plugin.report_hooks",
     "nomad_testkit.plugin.substitution_hooks",
     "nomad_testkit.plugin.suites",
     "nomad_testkit.plugin.trial_hooks",
+    "nomad_testkit.plugin.turn_hooks",
     "nomad_testkit.plugin.usage_hooks",
     "nomad_testkit.plugin.xdist_hooks",
 )

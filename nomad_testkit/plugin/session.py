@@ -159,14 +159,22 @@ def is_night(config: pytest.Config) -> bool:
 def join_workers(config: pytest.Config) -> WorkerGroup:
     """Join the workers of pytest-xdist: what they share stays up until this process leaves them."""
     from nomad_testkit.plugin.xdist_workers import WorkerGroup
-    from nomad_testkit.runs.run import state_path
 
     if WORKERS not in config.stash:
         # Workers that run different suites have nothing in common, and none waits for another to destroy its cluster.
         is_apart = request_of(config).apart
-        config.stash[WORKERS] = WorkerGroup() if is_apart else WorkerGroup.of(os.environ, state_path())
+        config.stash[WORKERS] = WorkerGroup() if is_apart else WorkerGroup.of(os.environ, _workers_state(config))
     config.stash[WORKERS].join()
     return config.stash[WORKERS]
+
+
+def _workers_state(config: pytest.Config) -> Path:
+    """Return where workers meet. After `sudo -E` the state directory is root's, but the user's copy of a run is not."""
+    from nomad_testkit.runs.run import Run, state_path
+
+    attach = getattr(config.stash[SETTINGS], "attach", None)
+    granted = (run.folder for run in Run.usable() if run.is_granted and attach in (run.name, run.run_id))
+    return next(granted, state_path()) if attach else state_path()
 
 
 def progress_of(config: pytest.Config) -> Progress:

@@ -5,14 +5,15 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from dataclasses import asdict, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from nomad_testkit.errors import Ec2Error
+from nomad_testkit.errors import BrokenError, Ec2Error, WaitTimeout
 from nomad_testkit.interrupts import termination_raises, time_limit
 from nomad_testkit.runs.tags import seconds_left
+from nomad_testkit.wait import wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.amis.recipe import Recipe
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from nomad_testkit.plugin.xdist_workers import WorkerGroup
     from nomad_testkit.settings import Settings
     from nomad_testkit.targets import Source, Target
+
+_RECOVERS = 120.0
 
 
 def target(workers: WorkerGroup, settings: Settings, progress: Progress) -> AbstractContextManager[Source]:
@@ -89,6 +92,22 @@ def _current_cluster(description: Mapping[str, Any], opened: Target, example: Ex
         attached = replace(attached, save=lambda changed: run.amend(changed.describe()))
     attached.refresh()
     return attached
+
+
+def catch_up(shared: Cluster) -> None:
+    """Learn what another worker has done to a cluster, and undo its faults if it has died. Raises FaultError."""
+    from nomad_testkit.faults.recovery import require_recovered
+    from nomad_testkit.runs.run import Run
+
+    require_recovered(shared)
+    if (run := Run.by_id(shared.run_id)) and not shared.is_connected:
+        object.__setattr__(shared, "sizes", run.description()["sizes"] or shared.sizes)
+    shared.refresh()
+    shared.disturbances.touch(shared.own_hosts)
+    # The other test may have ended with an agent that is still starting. If that lasts, this one's checks report it.
+    for check in shared.fresh_evidence():
+        with suppress(WaitTimeout, BrokenError):
+            wait_until("the agents that another worker has touched", partial(check.verdict, shared), within=_RECOVERS)
 
 
 @contextmanager

@@ -5,7 +5,8 @@ The workers coordinate by file locks, which the kernel releases when a worker di
 - ``members.lock`` is shared by every worker until it leaves; the last one removes the folder;
 - ``run.lock`` is shared by every worker that may still request a resource;
 - each resource has a folder with ``owner.lock``, held by the worker that created it, ``users.lock``, shared by its
-  users, and ``result.json``, which describes it or the error.
+  users, and ``result.json``, which describes it or the error;
+- each cluster has a folder for the workers' turns.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from nomad_testkit.errors import (
 )
 from nomad_testkit.files.locks import PATIENCE, FileLock
 from nomad_testkit.files.private import replace_private
+from nomad_testkit.plugin.xdist_turns import Turns
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -80,6 +82,7 @@ class WorkerGroup:
     _run: FileLock | None = None
     _failed: dict[str, FailedBefore] = field(default_factory=dict)
     """The errors of resources that could not be created, without pytest-xdist."""
+    _turns: dict[str, Turns] = field(default_factory=dict)
 
     @classmethod
     def of(cls, environ: Mapping[str, str], state: Path) -> WorkerGroup:
@@ -120,6 +123,15 @@ class WorkerGroup:
         except OSError:  # this worker has left the others
             return None
         return test
+
+    def turns(self, run_id: str, catch_up: Callable[[], None]) -> Turns | None:
+        """Return this worker's turns with a cluster; None if it shares nothing."""
+        if self.folder is None:
+            return None
+        if earlier := self._turns.get(run_id):  # a fixture may extend the one that it overrides
+            earlier.release()
+        self._turns[run_id] = Turns(self.folder / f"turns-{run_id}", catch_up)
+        return self._turns[run_id]
 
     def leave(self) -> None:
         """Release this worker's hold on the shared resources; the last worker removes the folder."""
@@ -254,6 +266,8 @@ class WorkerGroup:
 
     def _await_the_last(self, resource: _Resource) -> None:
         assert self._run is not None
+        for turns in self._turns.values():  # the others could not end while this worker is in their way
+            turns.release()
         self._run.release()
         last = FileLock(self._run.path)
         last.acquire("the other workers to end")

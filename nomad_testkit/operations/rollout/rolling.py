@@ -16,6 +16,7 @@ from typing import Any
 
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, Lacking, TestkitError, UsageError, did_you_mean
 from nomad_testkit.faults.arguments import boolean, integer, number
@@ -46,6 +47,7 @@ _SAME = ("InstanceType", "KeyName", "UserData", "KernelId", "RamdiskId", "EbsOpt
 """The settings that launch configurations and launch templates name alike."""
 
 
+@changes_hosts
 def roll(
     cluster: Cluster,
     *,

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.cluster.cluster import Cluster
+from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import (
     UsageError,
@@ -55,6 +56,7 @@ class Reapplied:
         )
 
 
+@changes_hosts
 def reapply(
     cluster: Cluster,
     variables: Mapping[str, Any] | None = None,
