@@ -6,7 +6,7 @@ import re
 import tomllib
 from typing import Any
 
-_MOST_PARTS = 32
+_MOST_PARTS = 256
 """tomllib's memory grows with the square of a dotted key's parts: 30,000 of them take gigabytes."""
 _TEXT = re.compile(
     r'''"""(?:[^"\\]|\\.|"(?!""))*+"{0,5}'''

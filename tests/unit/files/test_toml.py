@@ -11,7 +11,7 @@ from nomad_testkit.files.toml import parse_toml
 from nomad_testkit.results.accepted_file import read_accepted
 from nomad_testkit.settings.ini_files import read_keys
 
-DOTS = "a." * 100
+DOTS = "a." * 300
 
 
 @pytest.mark.parametrize(
@@ -31,10 +31,10 @@ def test_dots_in_values_and_comments_are_no_parts(text: str) -> None:
 
 @pytest.mark.parametrize(
     "text",
-    [f"{DOTS}a = 1", f"[{DOTS}a]", f"b = {{ {DOTS}a = 1 }}", "'a' . " * 100 + "a = 1", f'b = """\n"""\n{DOTS}a = 1'],
+    [f"{DOTS}a = 1", f"[{DOTS}a]", f"b = {{ {DOTS}a = 1 }}", "'a' . " * 300 + "a = 1", f'b = """\n"""\n{DOTS}a = 1'],
 )
 def test_each_spelling_of_a_deep_key_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="expected a key with at most 32 parts, found 101"):
+    with pytest.raises(ValueError, match="expected a key with at most 256 parts, found 301"):
         parse_toml(text)
 
 
