@@ -138,6 +138,8 @@ class Lacking(UsageError, AttributeError):
     """A cluster cannot do what was asked of it; also an AttributeError, so that `hasattr` tells before."""
 
 
+NEEDS_ROOT = "that needs root; run the same command with sudo"
+
 FOUND, LATER, MISSING = "found", "later", "missing"
 
 

@@ -10,7 +10,7 @@ import click
 
 from nomad_testkit.cli.group import answer, json_option, main, plain_progress
 from nomad_testkit.cli.lookup import named_run, the_only
-from nomad_testkit.errors import Ec2Error, TestkitError
+from nomad_testkit.errors import NEEDS_ROOT, Ec2Error, TestkitError
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.source import is_connected
@@ -36,7 +36,9 @@ def down(name: str | None, force: bool, as_json: bool) -> None:
     if name and (outcome := _delete_built(name)):
         answer({"run_id": name, "name": None, "outcome": outcome}, outcome, as_json=as_json)
         return
-    run = Run.find(name) if name else the_only(Run.every())
+    run = Run.find(name) if name else the_only(Run.usable())
+    if run.is_granted:
+        raise TestkitError(f"cannot destroy {run}: {NEEDS_ROOT}")
     called = run.name or None  # the name is gone with the run
     outcome = destroy_run(run, force=force)
     answer({"run_id": run.run_id, "name": called, "outcome": outcome}, outcome, as_json=as_json)

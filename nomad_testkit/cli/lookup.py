@@ -28,7 +28,7 @@ GONE = "gone"
 """The state of an instance that the API has forgotten, as AWS does about an hour after termination."""
 
 
-complete_runs = completing(lambda: [run.name or run.run_id for run in Run.every()])
+complete_runs = completing(lambda: [run.name or run.run_id for run in Run.usable()])
 """Completes the names of runs, or the ids of runs without a name."""
 
 
@@ -75,7 +75,7 @@ def chosen_run(name: str | None) -> Run:
     """Return the run with this name or id, by default the only one with a cluster. Raises UsageError."""
     if name is not None:
         return Run.find(name)
-    runs = [run for run, description in Run.described() if description.get("hosts")]
+    runs = [run for run, description in Run.described(Run.usable()) if description.get("hosts")]
     return the_only(runs)
 
 

@@ -46,7 +46,7 @@ def status(name: str | None, watch: bool, as_json: bool) -> None:
     """
 
     def look() -> tuple[str, bool]:
-        runs = [Run.find(name)] if name else Run.every()
+        runs = [Run.find(name)] if name else Run.usable()
         described = [describe_run(run) for run in runs]
         is_down = any(run["down"] for run in described)
         if as_json:

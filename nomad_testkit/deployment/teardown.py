@@ -15,6 +15,7 @@ from nomad_testkit.cluster.shell_environment import shell_environment
 from nomad_testkit.cluster.simulated import Simulated
 from nomad_testkit.deployment import evidence
 from nomad_testkit.deployment.evidence import note_api_failures
+from nomad_testkit.deployment.sudo_user import grant_to_sudo_user
 from nomad_testkit.ec2.cut_off import living_warden
 from nomad_testkit.errors import (
     Ec2Error,
@@ -150,6 +151,7 @@ def _finish(run: Run, first: BaseException | None, *, target: Target, keep: bool
             target.keep()
             emit(ClusterEvent(run.run_id, "kept"))
             run.leave_up()
+            grant_to_sudo_user(run, target, progress)
             if keep:
                 progress(how_to_reach(run, region=target.region))
         else:

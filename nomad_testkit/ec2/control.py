@@ -1,4 +1,6 @@
-"""The protocol between this machine and a cloud: JSON lines over a Unix socket that only root can open.
+"""The protocol between this machine and a cloud: JSON lines over a Unix socket in a folder of root's.
+
+The user behind sudo may get a link to the socket. Other users than root are refused all but `USER_OPERATIONS`.
 
 A connection that has asked for a lease keeps the cloud alive. The kernel closes it when its process ends, however that
 happens, and the cloud ends with its last lease.
@@ -9,7 +11,9 @@ from __future__ import annotations
 import json
 import os
 import socket
+import struct
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
@@ -35,8 +39,14 @@ OPERATIONS = (
     *("boot_facts", "run", "virtual_machine"),
     *("held_lookups", "release_lookup"),
     *("end_holding", "release_download"),
+    "socket",
 )
 """What they can ask of a cloud of this release, which lists them in its description."""
+USER_OPERATIONS = (
+    *("lease", "stats", "certificate", "given_images"),
+    *("interrupt_spot", "machine_side", "simulated", "socket"),
+)
+"""What needs no root: none of them names a path, runs a program, or ends the cloud."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +103,20 @@ def description_of(cloud: Path) -> Mapping[str, Any]:
         return {}
 
 
+def is_still_open(folder: Path) -> bool:
+    """Return whether the link to a control socket in a user's folder is not the last: its cloud removes its own."""
+    with suppress(OSError):
+        return (folder / SOCKET).lstat().st_nlink > 1
+    return False
+
+
+def peer_of(connection: socket.socket) -> int:
+    """Return the id of the user at the other end of a connection."""
+    credentials = struct.Struct("iII")
+    _, user, _ = credentials.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, credentials.size))
+    return int(user)
+
+
 class Connection:
     """One connection to a cloud's control socket."""
 
@@ -127,6 +151,14 @@ class Connection:
         if "error" in answer:
             raise Ec2Error(f"the embedded cloud refused `{operation}`: {answer['error']}")
         return answer
+
+    def new_socket(self) -> socket.socket:
+        """Get a TCP socket of the cloud's network namespace, as the connection's first request. Raises OSError."""
+        self._socket.sendall(b'{"op": "socket"}\n')
+        answer, descriptors, _, _ = socket.recv_fds(self._socket, 1024, 1, socket.MSG_CMSG_CLOEXEC)
+        if not descriptors:
+            raise ConnectionError(f"the embedded cloud at {self._where} sent no socket, but {answer!r}")
+        return socket.socket(fileno=descriptors[0])
 
     def drop(self) -> None:
         """Close this process's copy of the connection after a fork, so that only the parent holds it."""

@@ -18,10 +18,19 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from nomad_testkit.downloads.source_images.lookup import Lookup
-from nomad_testkit.ec2.access_key import AccessKey
+from nomad_testkit.ec2.access_key import SECRET_KEY, AccessKey
 from nomad_testkit.ec2.api_failures import crashes_in, failures_in
 from nomad_testkit.ec2.aws_proxy import aws_proxy
-from nomad_testkit.ec2.control import DESCRIPTION, FIRST_OPERATIONS, LOG, SECOND_OPERATIONS, CloudConfig, Connection
+from nomad_testkit.ec2.control import (
+    DESCRIPTION,
+    FIRST_OPERATIONS,
+    LOG,
+    SECOND_OPERATIONS,
+    SOCKET,
+    CloudConfig,
+    Connection,
+    description_of,
+)
 from nomad_testkit.ec2.cut_off import ends
 from nomad_testkit.ec2.indices import claimed, lock_indices
 from nomad_testkit.ec2.machines.isolation import Isolation, missing_isolation
@@ -33,7 +42,7 @@ from nomad_testkit.ec2.vpc.callers import callers, missing_filter
 from nomad_testkit.ec2.vpc.network import VPC, CloudAddresses
 from nomad_testkit.errors import Ec2Error, Requirement, errors_as, full_message
 from nomad_testkit.files.formats import read_facts
-from nomad_testkit.files.private import replace_private
+from nomad_testkit.files.private import create_private, replace_private
 from nomad_testkit.programs import missing, missing_machine
 from nomad_testkit.redaction import redact
 
@@ -51,7 +60,8 @@ _PROGRAMS = ("systemd-nspawn", "nft", "ip", "unshare", "setpriv", "mount")
 
 def preflight(*, egress: bool = False) -> list[Requirement]:
     """List what this machine lacks for an embedded EC2, whose hosts reach the internet with `egress`."""
-    lacking = [*missing(*_PROGRAMS, *(["slirp4netns"] if egress else [])), *missing_machine()]
+    # Root first: a summary shows only one, and other users often lack /usr/sbin in their PATH.
+    lacking = [*missing_machine(), *missing(*_PROGRAMS, *(["slirp4netns"] if egress else []))]
     if not Path("/sys/fs/cgroup").is_dir():
         lacking.append(Requirement("cgroups", "mount them at /sys/fs/cgroup: the hosts' systemd needs them"))
     return lacking
@@ -229,6 +239,15 @@ class EmbeddedEc2:
     def keep(self) -> None:
         """Keep the cloud running without any lease, until `shutdown`."""
         self._ask("keep")
+
+    def open_to_user(self, folder: Path) -> None:
+        """Create a folder from which its owner can attach without root. Raises Ec2Error and OSError."""
+        if "user_operations" not in description_of(self.state_dir):
+            raise Ec2Error("an earlier release started its embedded EC2, which would do anything for any user")
+        folder.mkdir(mode=0o700)
+        for name in (DESCRIPTION, SECRET_KEY):
+            create_private(folder / name, (self.state_dir / name).read_bytes())
+        (folder / SOCKET).hardlink_to(self.state_dir / SOCKET)
 
     def stats(self) -> Stats:
         """Return the resource use of the hosts."""

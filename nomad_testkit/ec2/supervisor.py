@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit import programs
 from nomad_testkit.ec2.api_failures import LOG_FORMAT, log_crash, log_uncaught
-from nomad_testkit.ec2.control import CloudConfig
+from nomad_testkit.ec2.control import USER_OPERATIONS, CloudConfig, peer_of
 from nomad_testkit.ec2.cpu import cpu_by_owner
 from nomad_testkit.ec2.installer import Installer
 from nomad_testkit.ec2.machines.boot_budget import BootBudget
@@ -39,7 +39,7 @@ from nomad_testkit.ec2.vpc.network import (
     apply_rules,
     open_cloud,
 )
-from nomad_testkit.errors import TestkitError
+from nomad_testkit.errors import NEEDS_ROOT, TestkitError
 from nomad_testkit.files.formats import this_release
 
 if TYPE_CHECKING:
@@ -241,10 +241,19 @@ class Supervisor:
         leased = False
         try:
             with connection, connection.makefile("rw", encoding="utf-8") as lines:
+                is_owner = peer_of(connection) == os.geteuid()
                 for line in lines:
                     request = json.loads(line)
                     leased = leased or request["op"] == "lease"
-                    lines.write(json.dumps(self._answer(request)) + "\n")
+                    if not is_owner and request["op"] not in USER_OPERATIONS:
+                        answer: Mapping[str, Any] = {"error": NEEDS_ROOT}
+                    elif request["op"] == "socket":
+                        with socket.socket() as inside:
+                            socket.send_fds(connection, [b"{}\n"], [inside.fileno()])
+                        continue
+                    else:
+                        answer = self._answer(request)
+                    lines.write(json.dumps(answer) + "\n")
                     lines.flush()
         except (OSError, ValueError):
             pass  # the client is gone; closing the file fails again on the unwritten answer

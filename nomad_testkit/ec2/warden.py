@@ -20,7 +20,7 @@ from pathlib import Path
 
 from nomad_testkit.ec2.access_key import SECRET_KEY
 from nomad_testkit.ec2.api_failures import LOG_FORMAT, log_crash, log_uncaught
-from nomad_testkit.ec2.control import DESCRIPTION, LOG, OPERATIONS, SOCKET, CloudConfig
+from nomad_testkit.ec2.control import DESCRIPTION, LOG, OPERATIONS, SOCKET, USER_OPERATIONS, CloudConfig
 from nomad_testkit.ec2.indices import claim_first, folder_of, lock_indices
 from nomad_testkit.ec2.installer import start_installer
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
@@ -195,6 +195,7 @@ class Warden:
             "endpoint_url": self._addresses.endpoint_url,
             "access_key_id": self._config.credentials.access_key_id,
             "operations": OPERATIONS,
+            "user_operations": USER_OPERATIONS,
             "image_store": self._config.image_store,
             "network_namespace": f"/proc/{cloud_pid}/ns/net",
         }

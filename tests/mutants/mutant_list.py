@@ -69,6 +69,17 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("checks/drivers.py", "checks_system_jobs"): [("SameDrivers.observe", "host.instance.image_id", '""')],
     ("checks/causes.py", "checks_causes"): [("_explained", "job.original_id != job.id", "False")],
     ("agents/clients/structs.py", "checks_zero_values"): [("_decoded", "shape() if value is None else value", "value")],
+    ("checks/own_instances.py", "own_instances"): [
+        ("OwnInstances.among", "ids is None or one.allocation in ids", "True"),
+        ("_JobNow.objections", 'allocation["ID"] not in allowed', "False"),
+        ("_JobNow.objections", "not changes.is_failure_known", "False"),
+        ("_JobNow._of_registered", "is_assumed or ", ""),
+        ("_JobNow._of_registered", " or changes.predates_change(allocation)", ""),
+        ("_JobNow._of_canaries", 'found < state["DesiredCanaries"]', "False"),
+        ("_JobNow.read", "job._changes.listed is None", "False"),
+    ],
+    ("plugin/xdist_turns.py", "xdist_turns"): [("Turns.take", "if has_changed:", "if False:")],
+    ("runs/grant.py", "grant"): [("_record", " | os.O_NOFOLLOW", "")],
     ("jobs/job.py", "kept_ids"): [
         ("_register_new", "only_new=True", "only_new=False"),
     ],

@@ -9,6 +9,7 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 
 from nomad_testkit import programs
+from nomad_testkit.runs.grant import GRANTS
 from nomad_testkit.runs.run import state_path
 
 _OURS = (
@@ -125,6 +126,7 @@ def _inhabited() -> list[str]:
 def _files() -> list[str]:
     folders = [
         Path("/run/nomad-testkit"),
+        GRANTS,
         Path("/run/netns"),
         Path("/run/systemd/nspawn"),
         state_path() / "runs",

@@ -14,7 +14,15 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.errors import ExampleError, TeardownError, TerraformError, TestkitError, errors_as
+from nomad_testkit.errors import (
+    NEEDS_ROOT,
+    ExampleError,
+    NothingLookedAt,
+    TeardownError,
+    TerraformError,
+    TestkitError,
+    errors_as,
+)
 from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import numbered, read_facts
 from nomad_testkit.files.locks import FileLock
@@ -41,6 +49,7 @@ from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.redaction import remember
+from nomad_testkit.runs.grant import is_grant
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
@@ -144,13 +153,15 @@ class Workspace:
     def load(cls, run_folder: Path) -> Workspace | None:
         """Return the workspace of a run, or None if nothing can have been applied yet.
 
-        Raise TestkitError if a later release wrote it.
+        Raise TestkitError if a later release wrote it, and NothingLookedAt, which skips a test, if it is root's.
         """
         folder = run_folder / FOLDER
         try:
             note = read_facts(folder / NOTE)
         except FileNotFoundError:
             return None
+        if is_grant(run_folder):
+            raise NothingLookedAt(f"cannot read Terraform's state of {run_folder.name}: {NEEDS_ROOT}")
         directory, origin = folder / note["directory"], Path(note["origin"])
         own, variables, choices = folder / note.get("folder", ""), note.get("variables", {}), note.get("choices", {})
         return cls(own, directory, origin, Path(note["tool"]), variables, remember_secrets(run_folder), choices)

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from nomad_testkit.ec2.vpc.network import API_ADDRESS
-from nomad_testkit.errors import AgentApiError, Ec2Error, Lacking
+from nomad_testkit.errors import NEEDS_ROOT, AgentApiError, Ec2Error, Lacking
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.redaction import redact, remember
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -62,6 +62,8 @@ def cloud_of(target: Source) -> EmbeddedEc2:
             f"only the embedded target has a Vault dev server, and this cluster is {target.name}; nothing was changed. "
             "Test it with the Vault that it is configured for"
         )
+    if os.geteuid() != 0:
+        raise Lacking(f"cannot start Vault in the embedded EC2: {NEEDS_ROOT}")
     if not target.ec2.network_namespace:
         raise Ec2Error("an earlier release of nomad_testkit started this embedded EC2; deploy anew to use Vault")
     return target.ec2

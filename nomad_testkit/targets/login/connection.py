@@ -72,7 +72,9 @@ class FindingSsh(SshConnection):
     def open_socket(self, timeout: float) -> socket.socket:
         """Connect to sshd by the route that has last worked, or else by the other one. Raise OSError."""
         if self._login.warden_pid:
-            return cloud_network.connect(self._login.warden_pid, self._instance.private_ip, self.port, timeout)
+            folder = self._login.target.get("state_dir")
+            address = self._instance.private_ip, self.port
+            return cloud_network.connect(self._login.warden_pid, *address, timeout, Path(folder) if folder else None)
         routes: list[Callable[[float], socket.socket]] = [super().open_socket, self._through_jump_host]
         first, second = reversed(routes) if self._jumps else routes
         try:
