@@ -160,7 +160,7 @@ def _is_property(function: Function) -> bool:
 
 def _signature(name: str, function: Function, module: str) -> str:
     returned = f" -> {_text(function.returns, module)}" if function.returns else ""
-    if any(ast.unparse(one).endswith("contextmanager") for one in function.decorator_list):
+    if any(ast.unparse(one).endswith(("contextmanager", "with_block")) for one in function.decorator_list):
         returned = re.sub(r"-> (Iterator|Generator)\[", "-> ContextManager[", returned)
     return _call(name, _parameters(function, module), returned)
 
