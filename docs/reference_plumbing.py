@@ -27,7 +27,7 @@ PLUMBING = {
     "cluster.clients.ConsulClient": f"{_OF_CLIENTS} writable visible_members",
     "cluster.clients.NomadClient": f"""
         {_OF_CLIENTS} sharing has_pages
-        execute read_file revert_job scale_job dispatch_job launch_job
+        execute read_file revert_job scale_job dispatch_job launch_job evaluate_job restart_allocation stat_file
     """,
     "targets.Target": """
         uploads_agents teardown_seconds

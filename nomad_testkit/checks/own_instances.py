@@ -147,12 +147,14 @@ class _JobNow:
         by_allocation = {instance.allocation: instance for instance in instances}
         for allocation in self.allocations:
             instance = by_allocation.get(allocation["ID"])
+            if self._is_outdated(allocation) and allocation["ID"] in allowed:
+                continue
             if instance is None:
                 yield from self._of_unregistered(allocation, count)
-            elif not self._is_outdated(allocation):
-                yield from self._of_registered(allocation, instance)
-            elif allocation["ID"] not in allowed:
+            elif self._is_outdated(allocation):
                 yield Pending(f"{allocation['Name']} of version {allocation['JobVersion']} is still registered")
+            else:
+                yield from self._of_registered(allocation, instance)
         if count != 0 and not failure:
             yield from self._of_canaries(by_allocation.keys())
 

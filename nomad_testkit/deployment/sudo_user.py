@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,9 +14,8 @@ from nomad_testkit.ec2.control import is_still_open
 from nomad_testkit.ec2.vpc.callers import callers
 from nomad_testkit.errors import Ec2Error
 from nomad_testkit.events import Progress
-from nomad_testkit.files.formats import numbered
 from nomad_testkit.files.private import private_folder, write_private
-from nomad_testkit.provision.terraform import secrets as terraform
+from nomad_testkit.provision.base import provisioner_of
 from nomad_testkit.runs import substituted
 from nomad_testkit.runs.grant import GRANTS, grant_of, new_grant, revoke
 from nomad_testkit.runs.record import write_record
@@ -72,9 +70,7 @@ def _copy(run: Run, description: Mapping[str, Any], folder: Path) -> None:
         )
     paths = {"key_path": copied(description["key_path"]), "secrets_path": str(secrets) if secrets.exists() else None}
     write_record(folder, {**description, **paths, "target": target})
-    if (run.folder / terraform.FOLDER).exists():  # the values that have to be masked
-        note = {"directory": ".", "secrets": terraform.remember_secrets(run.folder)}
-        write_private(private_folder(folder / terraform.FOLDER) / terraform.NOTE, json.dumps(numbered(note)))
+    provisioner_of(run).add_to_grant(run, folder)
 
 
 def _revoke_dead() -> None:

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, closing
 from typing import TYPE_CHECKING, Any, Literal
 
-from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.errors import AgentApiError, CommandFailed, JobError, UsageError, near_miss
 from nomad_testkit.jobs.base import ENDED, BaseJob
 from nomad_testkit.jobs.changes import await_effect
@@ -225,7 +224,7 @@ class Allocation(dict[str, Any]):
         self._await("stop", lambda now: now["DesiredStatus"] != "run" or now["ClientStatus"] in ENDED)
         if self._job.everywhere:  # their scheduler only stops it, and leaves the client empty until the next time
             with self._explaining("replace"):
-                self._job.nomad.put(f"/v1/job/{in_path(self._job.id)}/evaluate", {"JobID": self._job.id})
+                self._job.nomad.evaluate_job(self._job.id)
         self._job._note_change()
 
     def _await(self, verb: str, has_effect: Callable[[Json], bool]) -> None:

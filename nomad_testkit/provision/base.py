@@ -124,6 +124,10 @@ class Provisioner(ABC):
         """Add its own log to the evidence of a failure; never raise."""
 
     @classmethod
+    def add_to_grant(cls, run: Run, folder: Path) -> None:
+        """Add its own files to the copy of a run that the user behind sudo gets. Raise OSError."""
+
+    @classmethod
     def announce_teardown(cls, run: Run, progress: Progress) -> None:
         """Say that `destroy` will take long."""
 

@@ -71,7 +71,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("agents/clients/structs.py", "checks_zero_values"): [("_decoded", "shape() if value is None else value", "value")],
     ("checks/own_instances.py", "own_instances"): [
         ("OwnInstances.among", "ids is None or one.allocation in ids", "True"),
-        ("_JobNow.objections", 'allocation["ID"] not in allowed', "False"),
+        ("_JobNow.objections", 'allocation["ID"] in allowed', "True"),
         ("_JobNow.objections", "not changes.is_failure_known", "False"),
         ("_JobNow._of_registered", "is_assumed or ", ""),
         ("_JobNow._of_registered", " or changes.predates_change(allocation)", ""),

@@ -206,6 +206,10 @@ class NomadClient(AgentClient, OldNomadClient):
         """Submit an earlier version of a job again (PUT /v1/job/:id/revert)."""
         return self._send("PUT", f"/v1/job/{in_path(job_id)}/revert", json={"JobID": job_id, "JobVersion": version})
 
+    def evaluate_job(self, job_id: str) -> Json:
+        """Let the scheduler look at a job again (PUT /v1/job/:id/evaluate)."""
+        return self._send("PUT", f"/v1/job/{in_path(job_id)}/evaluate", json={"JobID": job_id})
+
     def scale_job(self, job_id: str, group: str, count: int) -> Json:
         """Set the count of a task group (PUT /v1/job/:id/scale)."""
         return self._send("PUT", f"/v1/job/{in_path(job_id)}/scale", json={"Count": count, "Target": {"Group": group}})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -13,6 +14,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, TeardownError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
+from nomad_testkit.files.formats import numbered
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Machines, Waiting
@@ -28,7 +30,7 @@ from nomad_testkit.provision.terraform.hosts.credentials import await_credential
 from nomad_testkit.provision.terraform.hosts.groups import groups_in
 from nomad_testkit.provision.terraform.hosts.login import with_login
 from nomad_testkit.provision.terraform.hosts.role_discovery import await_roles, is_bastion
-from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE
+from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE, remember_secrets
 from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
@@ -151,6 +153,12 @@ class Terraform(Ec2Provisioner):
                 if (workspace := Workspace.load(place)) is not None and workspace.log.exists():
                     private_folder(folder)
                     write_private(folder / name, workspace.log_text(), errors="replace")
+
+    @classmethod
+    def add_to_grant(cls, run: Run, folder: Path) -> None:
+        """Write only the values that have to be masked: root would run whatever is in a workspace."""
+        note = {"directory": ".", "secrets": remember_secrets(run.folder)}
+        write_private(private_folder(folder / FOLDER) / NOTE, json.dumps(numbered(note)))
 
     @classmethod
     def announce_teardown(cls, run: Run, progress: Progress) -> None:

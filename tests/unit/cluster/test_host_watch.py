@@ -61,7 +61,7 @@ def test_a_failing_agent_counts_after_the_user_data(
     )
     watch = host_watch.HostWatch(Deadline.after(600))
     watch.add(host)
-    eventually("a verdict", lambda: watch.broken or len(polls) > 3 * host_watch.CRASHES)
+    eventually("a verdict", lambda: watch.broken is not None or len(polls) > 3 * host_watch.CRASHES)
     watch.stop()
     assert ("invalid config key telemetry.old" in str(watch.broken), watch.broken is not None) == (broken, broken)
 

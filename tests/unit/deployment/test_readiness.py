@@ -179,8 +179,8 @@ def test_who_is_let_in_is_up_and_prepared_once(
     eventually("a verdict", lambda: watch.broken if broken else prepare.called or host.ssh.tries > 5)
     watch.stop()
     assert (watch.is_up(host), prepare.call_count) == (up, up)
-    assert broken in (watch.broken.reason if watch.broken else "")
-    assert bool(watch.broken) == bool(broken)
+    assert broken in ("" if watch.broken is None else watch.broken.reason)
+    assert (watch.broken is not None) == bool(broken)
 
 
 MEMBERS = [

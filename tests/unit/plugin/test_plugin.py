@@ -265,4 +265,4 @@ print(*sorted(name for name in sys.modules if name.startswith("nomad_testkit")))
     third_party, own = done.stdout.splitlines()
     assert third_party == ""
     parts = {name.split(".")[1] for name in own.split() if "." in name}
-    assert parts == {"bundled_suites", "errors", "old_names", "plugin", "settings", "substitutions"}
+    assert parts == {"bundled_suites", "errors", "old_names", "plugin", "settings", "slips", "substitutions"}

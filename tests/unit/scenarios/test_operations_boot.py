@@ -56,8 +56,8 @@ def boots(*texts: str) -> str:
 )
 def test_only_a_fatal_line_ends_the_wait(serial: str, screen: str, cause: str) -> None:
     found = console.fatal(serial, screen, kernel="6.1")
-    assert cause in found.reason if found else not cause
-    assert bool(found) == bool(cause)
+    assert (found is not None) == bool(cause)
+    assert found is None or cause in found.reason
 
 
 def judged(changes: dict[str, list[str]]) -> list[tuple[str, str]]:
