@@ -40,7 +40,12 @@ def deprecated(old: str, new: str) -> None:
 
 @cache
 def warn_of_input(file: Path, text: str) -> None:
-    """Warn once of a probable mistake in a user's file that releases accept; ``-W error`` does not make it an error."""
+    """Do as `warn_of_mistake`, once."""
+    warn_of_mistake(file, text)
+
+
+def warn_of_mistake(file: Path, text: str) -> None:
+    """Warn of a probable mistake in a user's file that releases accept; ``-W error`` does not make it an error."""
     message = f"{_PACKAGE}: {text}"
     try:
         # Line 0 keeps Python from quoting the file, which may contain secrets.

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.errors import UsageError
 from nomad_testkit.jobs.files import declared_variables, is_job_text, read_source
 from nomad_testkit.jobs.parsing import parse_with
-from nomad_testkit.old_names import warn_of_input
+from nomad_testkit.old_names import warn_of_mistake
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.nomad import NomadClient
@@ -108,7 +108,7 @@ def variables_given(
             text = (
                 f"{name}= is an option, and does not set the job's variable {name}; write variables={{{name!r}: ...}}"
             )
-            warn_of_input(Path(job.label), text)
+            warn_of_mistake(Path(job.label), text)
     return given
 
 

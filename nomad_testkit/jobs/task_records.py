@@ -10,7 +10,7 @@ from nomad_testkit.errors import AgentApiError, notes_of
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.failures import state_of
 from nomad_testkit.jobs.task_events import described_events
-from nomad_testkit.jobs.task_output import MOST_TASKS, STREAMS, TaskOutput, keep_outputs, read_stream
+from nomad_testkit.jobs.task_output import STREAMS, TaskOutput, keep_outputs, outputs_of, read_stream
 from nomad_testkit.jobs.task_runs import started_tasks
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline
@@ -19,7 +19,8 @@ logger = logging.getLogger(__name__)
 
 Json = Mapping[str, Any]
 
-_MOST_SAVED = 20
+_MOST_SAVED, _MOST_SHOWN = 20, 4
+_EVENTS = "events"
 _SECONDS = 10.0
 """After these, only events are saved: a client that does not respond costs a time-out for each request."""
 
@@ -28,13 +29,14 @@ def note_tasks(error: BaseException, job: BaseJob) -> None:
     """Keep the events and the output of a job's tasks for the evidence, and add some to an error; never raise."""
     deadline = Deadline.after(_SECONDS)
     try:
-        for number, (allocation, task) in enumerate(_tasks(job)[:_MOST_SAVED]):
+        for allocation, task in _tasks(job)[:_MOST_SAVED]:
             events = redact("\n".join(described_events(allocation["TaskStates"][task])))
-            records = [TaskOutput(allocation["JobID"], allocation["ID"], task, "events", events)]
+            records = [TaskOutput(allocation["JobID"], allocation["ID"], task, _EVENTS, events)]
             if not deadline.passed:
                 records += _outputs(job, allocation, task)
             keep_outputs(error, records)
-            if number < MOST_TASKS:
+            # Counted for the error, which may end many jobs.
+            if sum(one.stream == _EVENTS for one in outputs_of(error)) <= _MOST_SHOWN:
                 for note in (_summary(job, allocation, records[0]), *map(str, records[1:])):
                     if note not in notes_of(error):
                         error.add_note(note)

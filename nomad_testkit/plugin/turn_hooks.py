@@ -35,8 +35,9 @@ _shared: pytest.StashKey[tuple[Cluster, Turns] | None] = pytest.StashKey()
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Wait for a test's turn."""
     item.config.stash[_item] = item
-    # A test with `request` may ask for any fixture.
-    if (shared := item.config.stash.get(_shared, None)) and topologies.uses(item, _CLUSTER, "request"):
+    shared = item.config.stash.get(_shared, None)
+    asks_later = "request" in getattr(getattr(item, "_fixtureinfo", None), "argnames", ())  # as pytest-bdd's tests do
+    if shared and (asks_later or topologies.uses(item, _CLUSTER)):
         shared[1].take(alone=changes_hosts(item))
 
 

@@ -14,7 +14,6 @@ import pytest
 from nomad_testkit.errors import JobError, UsageError
 from nomad_testkit.jobs.job import Job, submitted
 from nomad_testkit.jobs.owner import OWNER
-from nomad_testkit.old_names import warn_of_input
 
 Json = dict[str, Any]
 
@@ -174,7 +173,6 @@ def test_variables_may_have_the_names_of_options(nomad: Mock) -> None:
 
 
 def test_an_option_that_hides_a_variable_gets_a_warning(nomad: Mock) -> None:
-    warn_of_input.cache_clear()
     with (
         pytest.warns(UserWarning, match=r"count= is an option.*write variables=\{'count': ...\}"),
         submitted(nomad, HIDING, count=2, variables={"name": "a", "var_files": "f"}) as job,
