@@ -379,8 +379,23 @@ def first_sentence(text: str) -> str:
     return first
 
 
+class Context(str):
+    """A note that tracebacks show, but that is no part of an error's message, which users' acceptances hold."""
+
+    __slots__ = ()
+
+
 def notes_of(error: BaseException) -> list[str]:
-    """Return the notes that were added to an error on its way, such as a remedy."""
+    """Return the notes that were added to an error on its way, such as a remedy; without its `Context`."""
+    return [note for note in _all_notes(error) if not isinstance(note, Context)]
+
+
+def context_of(error: BaseException) -> list[str]:
+    """Return the notes that are `Context`."""
+    return [note for note in _all_notes(error) if isinstance(note, Context)]
+
+
+def _all_notes(error: BaseException) -> list[str]:
     notes = getattr(error, "__notes__", None)  # any library may have put anything there
     return [note for note in notes if isinstance(note, str)] if isinstance(notes, list | tuple) else []
 

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from nomad_testkit.errors import AgentApiError, notes_of
+from nomad_testkit.errors import AgentApiError, Context, notes_of
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.failures import state_of
 from nomad_testkit.jobs.task_events import described_events
@@ -39,7 +39,7 @@ def note_tasks(error: BaseException, job: BaseJob) -> None:
             if sum(one.stream == _EVENTS for one in outputs_of(error)) <= _MOST_SHOWN:
                 for note in (_summary(job, allocation, records[0]), *map(str, records[1:])):
                     if note not in notes_of(error):
-                        error.add_note(note)
+                        error.add_note(Context(note))
     except Exception as second:  # it must not hide the failure that it explains
         logger.debug("the tasks of %s cannot be read: %s", job.id, second)
 

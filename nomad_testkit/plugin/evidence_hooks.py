@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
-from nomad_testkit.errors import FailedBefore, TestkitError, evidence_of, full_message, headline, notes_of
+from nomad_testkit.errors import FailedBefore, TestkitError, context_of, evidence_of, full_message, headline, notes_of
 from nomad_testkit.plugin import failures
 from nomad_testkit.plugin.session import WORKERS, is_night, redacted, usable_settings
 
@@ -102,18 +102,24 @@ def pytest_runtest_makereport(
         setattr(report, failures.EVIDENCE, {"artifacts": str(folder.absolute()), "message_is_section": alone})
     getattr(report, failures.NOTES).extend(why for why in exits if why[-_ALIKE:] not in headline(error))
     if alone:
-        report.longrepr = failures.message(section or redacted(full_message(error)), headline=redacted(headline(error)))
+        report.longrepr = _with_context(section or redacted(full_message(error)), error)
         return report
     if isinstance(error, TestkitError):
         failures.with_headline(report.longrepr, redacted(headline(error)))
-    elif failures.is_ours(error) and notes_of(error):  # without a traceback, pytest shows no notes
-        report.longrepr = failures.message(redacted(full_message(error)), headline=redacted(headline(error)))
+    elif failures.is_ours(error) and (notes_of(error) or context_of(error)):
+        report.longrepr = _with_context(redacted(full_message(error)), error)
     add: Callable[[str, str], None] | None = getattr(report.longrepr, "addsection", None)
     if section and add is not None:  # so that it is in JUnit XML too
         add(failures.SECTION, section)
     elif section:
         report.sections.append((failures.SECTION, section))
     return report
+
+
+def _with_context(text: str, error: BaseException) -> Any:
+    """Return a failure without a traceback, for which pytest would show no notes."""
+    context = "\n".join(context_of(error))
+    return failures.message(f"{text}\n\n{context}" if context else text, headline=redacted(headline(error)))
 
 
 def _reporter(item: pytest.Item, reason: str) -> str:

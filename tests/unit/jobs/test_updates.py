@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import traceback
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ import pytest
 from nomad_testkit.errors import JobError, UsageError
 from nomad_testkit.jobs.job import Job, submitted
 from nomad_testkit.jobs.owner import OWNER
+from nomad_testkit.results.of_errors import failures_of
 
 Json = dict[str, Any]
 
@@ -192,3 +194,17 @@ def test_a_variable_called_variables_stays_a_keyword(nomad: Mock) -> None:
 def test_unclear_variables_are_refused(nomad: Mock, given: Json, message: str) -> None:
     with pytest.raises(UsageError, match=message), submitted(nomad, TEXT, **given):
         pass
+
+
+def test_any_exception_gets_the_tasks_without_changing_its_identity(nomad: Mock) -> None:
+    state = {"StartedAt": "2027-01-01T00:00:00Z", "Events": [{"Type": "Started", "DisplayMessage": "at last"}]}
+    names = dict.fromkeys(("ID", "JobID", "Name", "Namespace", "NodeName", "TaskGroup"), "a")
+    numbers = dict.fromkeys(("CreateIndex", "ModifyIndex", "JobVersion"), 0)
+    nomad.job_allocations.return_value = [{**names, **numbers, "ClientStatus": "running", "TaskStates": {"t": state}}]
+    nomad.logs = lambda *_, stream, last: f"some {stream}, password=hunter22"
+    with pytest.raises(KeyError) as raised, submitted(nomad, TEXT, word="", size=1):
+        raise KeyError("x")
+    shown = "".join(traceback.format_exception_only(raised.value))
+    assert all(text in shown for text in ("Started: at last", "some stdout", "some stderr"))
+    assert "hunter22" not in shown
+    assert failures_of(raised.value, "a test") == failures_of(KeyError("x"), "a test")
