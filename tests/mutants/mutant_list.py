@@ -31,7 +31,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("ServiceInstance.parse", 'service["Address"] or node["Address"]', 'node["Address"]'),
     ],
     ("checks/registration.py", "checks_registration checks_services"): [
-        ("Registered.judge", "if wrong:", "if False:"),
+        ("Registered._judge_instances", "if wrong:", "if False:"),
     ],
     ("checks/nodes.py", "checks_registration"): [
         ("_is_ready", '"eligible"', 'node["SchedulingEligibility"]'),
