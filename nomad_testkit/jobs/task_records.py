@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 from nomad_testkit.errors import AgentApiError, Context, notes_of
@@ -22,12 +23,13 @@ Json = Mapping[str, Any]
 _MOST_SAVED, _MOST_SHOWN = 20, 4
 _EVENTS = "events"
 _SECONDS = 10.0
-"""After these, only events are saved: a client that does not respond costs a time-out for each request."""
+"""For all jobs of one error. Then only events are saved: a silent client costs a time-out for each request."""
+_SECONDS_LEFT = "_nomad_testkit_seconds_for_tasks"
 
 
 def note_tasks(error: BaseException, job: BaseJob) -> None:
     """Keep the events and the output of a job's tasks for the evidence, and add some to an error; never raise."""
-    deadline = Deadline.after(_SECONDS)
+    deadline = Deadline.after(getattr(error, _SECONDS_LEFT, _SECONDS))
     try:
         for allocation, task in _tasks(job)[:_MOST_SAVED]:
             events = redact("\n".join(described_events(allocation["TaskStates"][task])))
@@ -42,6 +44,8 @@ def note_tasks(error: BaseException, job: BaseJob) -> None:
                         error.add_note(Context(note))
     except Exception as second:  # it must not hide the failure that it explains
         logger.debug("the tasks of %s cannot be read: %s", job.id, second)
+    with suppress(AttributeError):  # a frozen dataclass can be an exception
+        setattr(error, _SECONDS_LEFT, deadline.remaining())
 
 
 def _tasks(job: BaseJob) -> list[tuple[Json, str]]:
