@@ -217,12 +217,12 @@ class Allocation(dict[str, Any]):
         self._job._note_touch(self.id)
 
     def stop(self) -> None:
-        """Stop it, so that Nomad places another one. It waits neither for its end nor for the other."""
+        """Stop it, so that Nomad places another one, except in a sysbatch job. It waits for neither."""
         __tracebackhide__ = True
         with self._explaining("stop"):
             self._job.nomad.put(f"/v1/allocation/{self.id}/stop", None)
         self._await("stop", lambda now: now["DesiredStatus"] != "run" or now["ClientStatus"] in ENDED)
-        if self._job.everywhere:  # their scheduler only stops it, and leaves the client empty until the next time
+        if self._job.spec.get("Type") == "system":  # Nomad only stops it, and would leave its client empty
             with self._explaining("replace"):
                 self._job.nomad.evaluate_job(self._job.id)
         self._job._note_change()
