@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from eventually import SECONDS, eventually
 
-from nomad_testkit import Cluster, Job, wait_until
+from nomad_testkit import Allocation, Cluster, Job, wait_until
 from nomad_testkit.checks import (
     AllocationsRunning,
     BatchCompleted,
@@ -277,7 +277,7 @@ def has_taken_effect(case: Case, job: Job) -> bool:
 
 
 def judge_all(cluster: Cluster, table: dict[Check[Any], bool], is_over: Callable[[], bool]) -> None:
-    passed = set()
+    passed: set[Check[Any]] = set()
 
     def look() -> Ok[None] | Pending:
         was_over = is_over()
@@ -314,8 +314,8 @@ BATCH_VERBS: dict[str, Callable[[Job], object]] = {
     "update": lambda job: job.update(release="3"),
     "revert": lambda job: job.revert(),
     "scale": lambda job: job.scale(2),
-    "restart": lambda job: [allocation.restart() for allocation in job.running()],
-    "signal": lambda job: [allocation.signal("HUP") for allocation in job.running()],
+    "restart": lambda job: list(map(Allocation.restart, job.running())),
+    "signal": lambda job: job.running()[0].signal("HUP"),
     "dispatch": lambda job: job.dispatch(),
 }
 
