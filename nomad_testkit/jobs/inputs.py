@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import UsageError
+from nomad_testkit.hcl.variables import names_in
 from nomad_testkit.jobs.files import declared_variables, is_job_text, read_source
 from nomad_testkit.jobs.parsing import parse_with
 from nomad_testkit.old_names import warn_of_mistake
@@ -104,12 +106,20 @@ def variables_given(
     elif variables is not None:
         raise UsageError(f"variables=: expected a dictionary of names and values, found {type(variables).__name__}")
     for name, value in options.items():
-        if value is not None and name in declared and name not in given and name not in earlier:
+        is_hidden = value is not None and name in declared and name not in given and name not in earlier
+        if is_hidden and not _does_the_same(name, job.text):
             text = (
                 f"{name}= is an option, and does not set the job's variable {name}; write variables={{{name!r}: ...}}"
             )
             warn_of_mistake(Path(job.label), text)
     return given
+
+
+def _does_the_same(option: str, text: str) -> bool:
+    """Return whether a job uses its variable of that name just where the option applies, and nowhere else."""
+    places = {"count": len(list(names_in(text, "group"))), "datacenters": 1}.get(option)
+    as_option = re.findall(rf"^\s*{option}\s*=\s*var\.{option}\s*$", text, re.MULTILINE)
+    return bool(as_option) and places == len(as_option) == len(re.findall(rf"\bvar\.{option}\b", text))
 
 
 def as_source(source: Source) -> str | Path:

@@ -208,3 +208,14 @@ def test_any_exception_gets_the_tasks_without_changing_its_identity(nomad: Mock)
     assert all(text in shown for text in ("Started: at last", "some stdout", "some stderr"))
     assert "hunter22" not in shown
     assert failures_of(raised.value, "a test") == failures_of(KeyError("x"), "a test")
+
+
+@pytest.mark.parametrize(
+    ("more", "warnings"), [("", 0), ('group "other" {\ncount = 1\n}', 1), ("meta {\nsize = var.count\n}", 1)]
+)
+def test_an_option_that_does_the_same_gets_no_warning(
+    nomad: Mock, recwarn: pytest.WarningsRecorder, more: str, warnings: int
+) -> None:
+    text = f'variable "count" {{}}\njob "shop" {{\ngroup "a" {{\ncount = var.count\n}}\n{more}\n}}'
+    with submitted(nomad, text, count=1):
+        assert len(recwarn.list) == warnings
