@@ -47,7 +47,6 @@ class ChangeLog:
 
     def note_touch(self, allocation_id: str) -> None:
         """Note that the test has restarted or signalled an allocation's tasks."""
-        self.note_change()
         self.touched.add(allocation_id)
         self._first_seen = {state: at for state, at in self._first_seen.items() if state[0] != allocation_id}
 

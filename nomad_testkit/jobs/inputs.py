@@ -117,7 +117,7 @@ def variables_given(
 
 def _does_the_same(option: str, text: str) -> bool:
     """Return whether a job uses its variable of that name just where the option applies, and nowhere else."""
-    places = {"count": len(list(names_in(text, "group"))), "datacenters": 1}.get(option)
+    places = {"count": len(names_in(text, "group")), "datacenters": 1}.get(option)
     as_option = re.findall(rf"^\s*{option}\s*=\s*var\.{option}\s*$", text, re.MULTILINE)
     return bool(as_option) and places == len(as_option) == len(re.findall(rf"\bvar\.{option}\b", text))
 

@@ -18,9 +18,6 @@ from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.session import WORKERS
 
 if TYPE_CHECKING:
-    pass
-
-if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.plugin.xdist_turns import Turns
 

@@ -15,9 +15,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from nomad_testkit.runs.record import RECORD
+
 GRANTS = Path("/run/nomad-testkit-users")
 """It has a directory for each user id, and in that one for each run."""
-RECORD = "run.json"
 _LARGEST_RECORD = 1 << 24
 
 

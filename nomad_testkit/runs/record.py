@@ -1,7 +1,7 @@
 """A run's record, ``run.json``: how another process reaches its target and its cluster.
 
-Only this module reads and writes the file. A release may read the records of any other: a field that it does not know
-is ignored, and one that is missing has a default.
+Only this module reads and writes the file, but for the sizes in a user's copy (`grant`). A release may read the
+records of any other: a field that it does not know is ignored, and one that is missing has a default.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from nomad_testkit.errors import TestkitError, errors_as
 from nomad_testkit.files.formats import FORMAT, RELEASE, numbered, read_stored
 from nomad_testkit.files.private import replace_private
 
+RECORD = "run.json"
 HOST: Mapping[str, Any] = {
     **dict.fromkeys(("instance_id", "group", "state", "private_ip", "public_ip", "availability_zone", "image_id"), ""),
     "launched": "",
@@ -40,7 +41,7 @@ _CLUSTER: Mapping[str, Any] = {
 
 def write_record(folder: Path, facts: Mapping[str, Any]) -> None:
     """Replace the record of the run with this folder, atomically."""
-    replace_private(folder / "run.json", json.dumps(numbered(facts), indent=1))
+    replace_private(folder / RECORD, json.dumps(numbered(facts), indent=1))
 
 
 def amend_record(folder: Path, facts: Mapping[str, Any]) -> None:
@@ -54,7 +55,7 @@ def read_record(folder: Path) -> dict[str, Any]:
     Raises TestkitError for a damaged file, and for one that only a later release reads.
     """
     facts = _stored(folder)
-    with errors_as(TestkitError, f"{folder / 'run.json'} is damaged", TypeError, AttributeError):
+    with errors_as(TestkitError, f"{folder / RECORD} is damaged", TypeError, AttributeError):
         if not isinstance(facts.get("target", {}), Mapping):
             raise TypeError(f"expected a table of the target's facts, found {facts['target']!r}")
         if facts.get("hosts"):
@@ -66,7 +67,7 @@ def read_record(folder: Path) -> dict[str, Any]:
 
 
 def _stored(folder: Path) -> dict[str, Any]:
-    return read_stored(folder / "run.json", dict) or {}
+    return read_stored(folder / RECORD, dict) or {}
 
 
 def _known(fields: Mapping[str, Any], facts: Mapping[str, Any]) -> dict[str, Any]:
