@@ -10,6 +10,7 @@ from typing import Any, Literal, get_args
 
 from nomad_testkit.audit.findings import Severity
 from nomad_testkit.errors import UsageError
+from nomad_testkit.files.scratch import with_users_paths
 
 Scope = Literal["host", "cluster"]
 Worse = Literal["lower", "higher", "fuller"]
@@ -119,4 +120,4 @@ def registered() -> list[Rule]:
 
 
 def _origin(judge: Callable[..., Any]) -> tuple[str, str]:
-    return inspect.getsourcefile(judge) or "", judge.__qualname__
+    return with_users_paths(inspect.getsourcefile(judge) or ""), judge.__qualname__

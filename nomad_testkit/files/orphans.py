@@ -10,6 +10,8 @@ from typing import IO
 
 from nomad_testkit.files.forks import keep_from_children
 
+_holding: list[int] = []
+
 
 class _Lifeline:
     """The pipe whose end tells another process that this one has died."""
@@ -38,16 +40,20 @@ def terminated_if_orphaned(pid: int) -> Iterator[None]:
 
 
 @contextmanager
-def removed_if_orphaned(folder: Path) -> Iterator[int]:
-    """Remove a directory if this process dies within the block.
-
-    Yield a file descriptor: a program that inherits it keeps the directory until it has exited, too.
-    """
+def removed_if_orphaned(folder: Path) -> Iterator[None]:
+    """Remove a directory if this process dies within the block, once the heirs of its `lifelines` have exited too."""
     command = ["/bin/sh", "-c", 'read -r _ || rm -rf --one-file-system -- "$0"', str(folder)]
     quiet = subprocess.DEVNULL
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True) as guard:
         assert guard.stdin is not None
+        _holding.append(guard.stdin.fileno())
         try:
-            yield guard.stdin.fileno()
+            yield
         finally:
+            _holding.remove(guard.stdin.fileno())
             guard.kill()
+
+
+def lifelines() -> list[int]:
+    """List the file descriptors with which a program keeps those directories until it has cleaned up."""
+    return list(_holding)

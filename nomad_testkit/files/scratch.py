@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -12,6 +13,8 @@ from pathlib import Path
 from nomad_testkit.files.locks import FileLock
 
 _PREFIX = "nomad-testkit-scratch-"
+SNAPSHOT = "snapshot"
+"""The directory in a scratch directory below which a copy of a checkout has that checkout's absolute path."""
 
 
 @contextmanager
@@ -40,3 +43,20 @@ def remove_abandoned() -> None:
             if not folder.is_symlink() and folder.stat().st_uid == os.geteuid() and lock.try_acquire():
                 shutil.rmtree(folder, ignore_errors=True)
         lock.release()
+
+
+def with_users_paths(text: str) -> str:
+    """Replace each path in a snapshot by that of its original."""
+    if _PREFIX not in text:
+        return text
+    return re.sub(rf"{re.escape(os.path.realpath(tempfile.gettempdir()))}/{_PREFIX}\w+/{SNAPSHOT}(?=/)", "", text)
+
+
+def users_path(path: Path) -> Path:
+    """Return the absolute path of the original, if a path leads into a snapshot."""
+    return Path(with_users_paths(str(path.absolute())))
+
+
+def shown_path(path: Path) -> str:
+    """Return a path as the user would type it."""
+    return os.path.relpath(users_path(path), users_path(Path.cwd()))

@@ -2,10 +2,12 @@
 
 It hides the secrets that this process knows (`remember`), even if a tool has shortened them, and text that looks like a
 secret: private keys, AWS keys, well-known kinds of tokens, passwords in URLs, and values with the name of a secret.
+It also gives the files of a night's snapshot the user's own paths, which acceptances may hold.
 """
 
 from __future__ import annotations
 
+from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.redaction.known import KnownSecrets
 from nomad_testkit.redaction.names import hide_named_values, is_secret_name
 from nomad_testkit.redaction.private_keys import hide_private_keys
@@ -42,4 +44,4 @@ def hide_known(text: str) -> str:
 
     This is for tracebacks, because source code often has the names of secrets.
     """
-    return hide_tokens(hide_private_keys(_known.hide(text)))
+    return hide_tokens(hide_private_keys(_known.hide(with_users_paths(text))))

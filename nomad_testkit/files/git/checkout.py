@@ -1,7 +1,8 @@
-"""Write the files of a commit in the form that the working tree has them in, and ask no server for any.
+"""Write the files of a commit in the form that the working tree has them in.
 
 Git's filters stay off at first, since that of LFS would download every file of the commit. A filtered file then gets
-its content only if the working tree has content there, and not a pointer or a ciphertext.
+its content only if the working tree has content there, and not a pointer or a ciphertext. Only a partial clone asks
+its remote, for the objects that it is missing.
 """
 
 from __future__ import annotations
@@ -58,13 +59,16 @@ def smudge_object(clone: Clone, name: str, blob: str, driver: str, file: Path) -
 
 def _check_out(clone: Clone, commit: str, folder: Path, written: CheckedOut, may_fetch: bool) -> None:
     with scratch_folder() as scratch:
+        clone = clone.fetching_into(scratch)
         if may_fetch and not clone.has(commit):
             clone = with_fetched(clone, commit, scratch)
         earlier = clone.having(GIT_INDEX_FILE=scratch / "index")
         earlier.git(*_WHOLE, "read-tree", commit)
         entries = earlier.entries()
         filters = earlier.filters([name for name, (mode, _) in entries.items() if mode.startswith("100")], "--cached")
-        earlier.git(*_WHOLE, *clone.without_filters(), "checkout-index", "--all", f"--prefix={folder}/")
+        # In the user's working tree, git would fall back to that tree's attributes.
+        folder.mkdir(parents=True, exist_ok=True)
+        earlier.having(GIT_WORK_TREE=folder).git(*_WHOLE, *clone.without_filters(), "checkout-index", "--all")
 
         _add_lfs_content(clone, [name for name in filters if filters[name] == lfs.LFS], folder, written)
         others = {name: driver for name, driver in filters.items() if driver != lfs.LFS}

@@ -64,6 +64,13 @@ class Clone:
         """Return it with further variables."""
         return Clone(self.top, {**self.env, **{name: str(value) for name, value in variables.items()}})
 
+    def fetching_into(self, scratch: Path) -> Clone:
+        """Return it so that what a partial clone fetches on demand goes into a directory, and not into the clone."""
+        objects = self.top / self.git("rev-parse", "--git-path", "objects").removesuffix("\n")
+        (scratch / "objects/info").mkdir(parents=True)
+        (scratch / "objects/info/alternates").write_text(f"{objects.resolve()}\n")
+        return self.having(GIT_OBJECT_DIRECTORY=scratch / "objects")
+
     def has(self, name: str) -> bool:
         """Return whether it has an object."""
         return bool(self.answer("cat-file", "-t", name))
