@@ -42,6 +42,15 @@ _OPTIONS = (
     re.compile(r"(\b(?:mysql|mariadb)\w*\b[^\n]{0,200}?[ \t]-p)([^\s\"'-][^\s\"']*)"),
     re.compile(r"(\b[Pp]assword[ \t]+(?:is|was)[ \t]+[\"']?)(?=[^\s\"']*\d)(?=[^\s\"']*[A-Za-z])([^\s\"',]{6,})"),
     re.compile(r"((?<![\w.-])pass[\"']?[ \t]*[:=][ \t]*[\"']?)(?=\S*\d)(?=\S*[A-Za-z])([^\s\"',}]{4,})"),
+    re.compile(
+        r"(\b(?:docker|podman|helm registry)[ \t]+login\b[^\n]{0,200}?[ \t]-p[ \t]*[\"']?)([^\s\"'$-][^\s\"']*)"
+    ),
+    re.compile(r"(\bredis-cli\b[^\n]{0,200}?[ \t]-a[ \t]+[\"']?)([^\s\"'$-][^\s\"']*)"),
+    re.compile(r"(\b(?:requirepass|masterauth)[ \t]+[\"']?)([^\s\"'$=-][^\s\"']*)"),
+    re.compile(r"(?i)(\b(?:(?:with|login|encrypted)[ \t]+password|identified[ \t]+by)[ \t]+\\?')([^'\\\n]+)"),
+    re.compile(
+        r"(\bhtpasswd(?:[ \t]+-\w+)*?[ \t]+-\w*b\w*(?:[ \t]+[^\s|;&>]+){1,6}[ \t]+[\"']?)([^\s\"'$|;&>][^\s\"']*)"
+    ),
     re.compile(r"(\bsshpass[ \t]+-p[ \t]*[\"']?)([^\s\"']+)"),
     re.compile(r"(\becho[ \t]+[\"']?[\w.-]+:)([^\s\"']+)(?=[\"']?[ \t]*\|[ \t]*(?:sudo[ \t]+)?chpasswd)"),
 )

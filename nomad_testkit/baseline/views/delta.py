@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from difflib import SequenceMatcher
 from typing import NamedTuple
 
 from nomad_testkit.baseline.record import Facts, Value
@@ -19,6 +20,7 @@ class Delta(NamedTuple):
     detail: str = ""
     items: tuple[str, ...] = ()
     sentence: str = ""
+    parts: tuple[str, ...] = ()
 
 
 def unequal(old: Facts, new: Facts) -> Iterator[tuple[str, Value, Value]]:
@@ -33,3 +35,17 @@ def items_of(value: Value) -> list[str]:
     if value is None:
         return []
     return value if isinstance(value, list) else [in_words(value)]
+
+
+def diff_of(old: Sequence[str], new: Sequence[str]) -> tuple[str, ...]:
+    """Return the lines that are removed and added, each after its sign.
+
+    >>> diff_of(["a", "b", "c"], ["a", "B", "c", "d"])
+    ('- b', '+ B', '+ d')
+    """
+    lines: list[str] = []
+    for kind, begin, end, new_begin, new_end in SequenceMatcher(None, old, new, autojunk=False).get_opcodes():
+        if kind != "equal":
+            lines += [f"- {line}" for line in old[begin:end]]
+            lines += [f"+ {line}" for line in new[new_begin:new_end]]
+    return tuple(lines)

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from difflib import SequenceMatcher
 
 from nomad_testkit.baseline.owners import type_of_owner
 from nomad_testkit.baseline.record import Facts, Value
-from nomad_testkit.baseline.views.delta import Delta, items_of, unequal
+from nomad_testkit.baseline.views.delta import Delta, diff_of, items_of, unequal
 from nomad_testkit.baseline.wording import in_words
+from nomad_testkit.redaction import HIDDEN
 
 RESOURCE, OUTPUTS, VERSIONS = "resource", "outputs", "versions"
 """The kinds of sections. That of a resource ends with its address, and has its attributes."""
 MOVED = "its address"
 """The key of the difference for a resource that has moved."""
+MASKS = "masks"
+"""Is in what is `written`, if all attributes show only the words of the repository."""
 NULL = "null"
 """The fact of an output without a value."""
 _PROTECTION = re.compile(r"encrypt|(block|restrict|ignore)_public|public_access_block")
@@ -45,13 +47,35 @@ def _of_attribute(section: str, key: str, was: Value, value: Value) -> Delta:
     if not (isinstance(was, list) or isinstance(value, list)):
         return Delta(key, was, value, is_loss=was is True and bool(_PROTECTION.search(key)))
     before, now = items_of(was), items_of(value)
-    removed, added = [], []
-    for kind, begin, end, new_begin, new_end in SequenceMatcher(None, before, now, autojunk=False).get_opcodes():
-        if kind != "equal":
-            removed += before[begin:end]
-            added += now[new_begin:new_end]
+    lines = diff_of(before, now)
+    removed, added = ([line[2:] for line in lines if line.startswith(sign)] for sign in "-+")
     key = f"a part of {key}" if before and now else key
-    return Delta(key, removed or None, added or None, detail="it has moved" if removed == added else "")
+    return Delta(key, removed or None, added or None, detail="it has moved" if removed == added else "", parts=lines)
+
+
+def with_masks_of(new: Mapping[str, Facts], old: Mapping[str, Facts]) -> dict[str, Facts]:
+    """Give the values of release 0.8 or earlier today's form, if they differ only in the words that are hidden."""
+
+    def todays(line: str, lines: list[str]) -> str:
+        alike = (other for other in lines if _fits(line, other) or _fits(other, line))
+        return line if line in lines else next(alike, line)
+
+    def value_of(value: Value, now: Value) -> Value:
+        if isinstance(value, list):
+            return [todays(line, items_of(now)) for line in value]
+        return todays(value, [now]) if isinstance(value, str) and isinstance(now, str) else value
+
+    return {
+        section: {key: value_of(value, new.get(section, {}).get(key)) for key, value in facts.items()}
+        for section, facts in old.items()
+    }
+
+
+def _fits(text: str, masked: str) -> bool:
+    """Return whether a text could be masked so, and shows more."""
+    text, masked = (re.sub(r" \(checksum \w+\)", "", one) for one in (text, masked))
+    pattern = "[^\\s]+".join(map(re.escape, masked.split(HIDDEN)))
+    return text != masked and bool(re.fullmatch(pattern, text))
 
 
 def _summary(facts: Facts) -> str:

@@ -32,6 +32,11 @@ postgres://app:«hunter2»@db.internal:5432/web
 redis://:«p@ss-w0rd»@127.0.0.1:6379
 https://«ghp_16C7e42F292c6912E7710c838347Ae178B4a»@github.com/acme/web.git
 api_key=«0a1b2c3d»
+docker login -u ops -p «Walrus42!» registry.internal
+redis-cli -h db -a «Walrus42!» ping
+requirepass «Walrus42!»
+CREATE USER app WITH PASSWORD '«Walrus42!»';
+htpasswd -b /etc/nginx/users ops «Walrus42!»
 "apiKey": "«live-1234»",
 export CONSUL_HTTP_TOKEN=«{UUID}»
 Secret ID    = «{UUID}»

@@ -7,7 +7,10 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import cache
 from typing import Any
+
+import botocore.session
 
 from nomad_testkit.baseline.record import Facts, Value
 from nomad_testkit.baseline.wording import checksum
@@ -17,21 +20,26 @@ from nomad_testkit.provision.terraform.state import Resource
 from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
 from nomad_testkit.redaction.safe_code import masked_code, words_in
 
-_CONTENT = re.compile(r"user_data.*|.*content.*|value|.*_value|.*body|.*text|data|input|triggers.*|keepers|environment")
-"""Attributes that take any text, and so any secret."""
 _DEFAULT = re.compile(r"[A-Za-z_-]{1,24}\d?")
 """What a provider's default looks like; other texts that the configuration does not set are computed."""
-_PLACEHOLDERS = "id name network run host zone address time random this true false null"
+_PLACEHOLDERS = "id name network run host zone address time random this module true false null"
+_OF_AWS = """
+    arn aws amazonaws com iam ec2 s3 root Latest Default Version Id Statement Sid Effect Allow Deny Action NotAction
+    Resource NotResource Principal NotPrincipal AWS Service Federated Condition
+"""
+_NUMBER = re.compile(r"\d{1,5}|\d{12}")
+"""A port, a size, or an account."""
+_ARGUMENT = re.compile(r"[a-z][a-z0-9_]*")
 _ENCODED = re.compile(r"[A-Za-z0-9+/]{40,}={0,2}")
 
 
 class Attributes:
-    """Makes the facts of one deployment."""
+    """Makes the facts of one deployment. Every text shows only the words that the configuration has, or AWS's own."""
 
     def __init__(self, generated: Generated, source: str) -> None:
         """`source` is the text of the configuration and its templates, without files of values."""
         self._generated = generated
-        self._public = words_in(f"{source} {_PLACEHOLDERS}") | words_in(source.replace("\\n", " "))
+        self._public = words_in(f"{source} {_PLACEHOLDERS}") | words_in(source.replace("\\n", " ")) | _words_of_aws()
 
     def of(self, resource: Resource) -> Facts:
         """Return what the configuration sets of a resource, and the provider's defaults."""
@@ -40,7 +48,10 @@ class Attributes:
             if name == "tags_all":
                 own = resource.values.get("tags") or {}
                 value = {key: one for key, one in (value or {}).items() if key not in own}
-            elif not (self._generated.is_written(resource, name) or _is_default(resource, name)):
+            elif not self._generated.is_written(resource, name):
+                if _is_default(resource, name):  # the provider has chosen it
+                    is_secret = name in resource.sensitive or (isinstance(value, str) and is_secret_name(name))
+                    facts[name] = self.fact(name, value, is_sensitive=True) if is_secret else value
                 continue
             fact = self.fact(name, value, is_sensitive=name in resource.sensitive)
             if fact not in (None, "", []):
@@ -54,42 +65,42 @@ class Attributes:
         if value and (is_sensitive or is_secret_name(name)) and not name.startswith("user_data"):
             text = value if isinstance(value, str) else json.dumps(value, sort_keys=True)
             return self._with_checksum(_without_keys(self._generated.with_addresses(text)), HIDDEN)
-        is_private = bool(_CONTENT.fullmatch(name))
         value = _parsed(value)
         if isinstance(value, str) and (name.startswith("user_data") or "\n" in value):
             # Twice: a generated key may be encoded within it.
             text = _unpacked(self._generated.with_addresses(_decoded(value) or value))
-            return [self._private(line) for line in _without_keys(self._generated.with_addresses(text)).splitlines()]
+            return [self._masked(line) for line in _without_keys(self._generated.with_addresses(text)).splitlines()]
         if isinstance(value, dict):
-            return sorted(self._pairs(value, is_private))
+            return sorted(self._pairs(value, is_block=False))
         if isinstance(value, list):
-            return sorted(self._line(name, one, is_private) for one in value)
-        return self._line(name, value, is_private)
+            return sorted(self._item(name, one) for one in value)
+        return self._line(name, value)
 
-    def _pairs(self, values: Mapping[str, Any], is_private: bool) -> Iterator[str]:
+    def _pairs(self, values: Mapping[str, Any], *, is_block: bool) -> Iterator[str]:
         for key, value in values.items():
             if value not in (None, "", [], {}) and not key.startswith("nomad-testkit-"):
-                yield f"{self._line('', key, is_private)}={self._line(key, value, is_private)}"
+                # The provider names the arguments of a block, and the user the keys of a map.
+                shown = key if is_block and _ARGUMENT.fullmatch(key) else self._line("", key)
+                yield f"{shown}={self._line(key, value)}"
 
-    def _line(self, name: str, value: Any, is_private: bool) -> str:
+    def _item(self, name: str, value: Any) -> str:
+        return self._line(name, value, is_block=True)
+
+    def _line(self, name: str, value: Any, *, is_block: bool = False) -> str:
         value = _parsed(value)
-        is_private |= is_secret_name(name)
         if isinstance(value, dict):
-            is_private |= any(is_secret_name(str(value.get(key))) for key in ("key", "name"))
-            return f"{{{' '.join(sorted(self._pairs(value, is_private)))}}}"
+            return f"{{{' '.join(sorted(self._pairs(value, is_block=is_block)))}}}"
         if isinstance(value, list):
-            items = sorted(self._line(name, one, is_private) for one in value)
+            items = sorted(self._item(name, one) for one in value)
             return items[0] if len(items) == 1 else f"[{', '.join(items)}]"
         text = self._generated.with_addresses(value) if isinstance(value, str) else json.dumps(value)
         if is_secret_name(name) and text and not isinstance(value, bool):
             return HIDDEN
-        if is_private or "\n" in text:
-            return self._private(" ".join(_without_keys(text).split()))
-        return self._with_checksum(text, masked_code(text))
+        return self._masked(" ".join(_without_keys(text).split()))
 
-    def _private(self, line: str) -> str:
+    def _masked(self, line: str) -> str:
         """Show only the words that the configuration has too: all others come from variables or data sources."""
-        shown = masked_code(line, lambda word: word in self._public or (word.isdigit() and len(word) < 6))
+        shown = masked_code(line, lambda word: word in self._public or bool(_NUMBER.fullmatch(word)))
         return self._with_checksum(line, shown)
 
     def _with_checksum(self, line: str, shown: str) -> str:
@@ -97,6 +108,15 @@ class Attributes:
         lasting = [word for word in words_in(line) - words_in(shown) if word in self._public]
         lasting += words_in(masked_code(line)) - words_in(shown)
         return f"{shown} (checksum {checksum(' '.join(sorted(lasting)), 2)})" if lasting else shown
+
+
+@cache
+def _words_of_aws() -> frozenset[str]:
+    """Return the words of policies, of regions, and of the values that EC2 defines, such as the types of instances."""
+    session = botocore.session.get_session()
+    shapes = session.get_service_data("ec2")["shapes"].values()
+    values = [value for shape in shapes for value in shape.get("enum", ())]
+    return frozenset(words_in(" ".join([_OF_AWS, *values, *session.get_available_regions("ec2")])))
 
 
 def _is_default(resource: Resource, name: str) -> bool:

@@ -16,7 +16,7 @@ from nomad_testkit.baseline.comparison import compare_views
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, Group, Record
 from nomad_testkit.baseline.views.network import Firewalls
 from nomad_testkit.baseline.views.permissions import statement_lines
-from nomad_testkit.baseline.views.resources import compare_resources
+from nomad_testkit.baseline.views.resources import compare_resources, with_masks_of
 from nomad_testkit.baseline.wording import by_patterns
 from nomad_testkit.cluster.missing_rules import Party
 from nomad_testkit.provision.terraform.config.module_tree import Module
@@ -67,6 +67,25 @@ def deployment(folder: Path, pet: str, dns: str = "10.0.0.2", bucket: str = "a",
 def test_only_changes_differ(tmp_path: Path, change: Any, found: str) -> None:
     deltas = list(compare_resources(deployment(tmp_path, "shy-cat"), deployment(tmp_path, "brave-owl", **change)))
     assert (len(deltas), found in str(deltas)) == (bool(found), True), deltas
+
+
+PHRASE = "walrus-pencil-orbit"
+
+
+@pytest.mark.parametrize("value", [PHRASE, f"X-Check: {PHRASE}", {"check": PHRASE}, [{"name": "a", "text": PHRASE}]])
+def test_any_attribute_shows_only_words_of_the_repository(tmp_path: Path, value: Any) -> None:
+    main = 'resource "aws_lb" "a" {\n comment = var.a\n name = "front"\n size = var.b\n}'
+    resource = Resource("", "aws_lb", "a", None, {"comment": value, "name": "front", "size": "t3.micro"})
+    facts = Attributes(Generated(State((resource,)), Module.read(write(tmp_path, main=main)), main), main).of(resource)
+    assert not re.search("walrus|pencil|orbit", str(facts))
+    assert (facts["name"], facts["size"]) == ("front", "t3.micro")
+
+
+@pytest.mark.parametrize(("earlier", "changes"), [("of the team", 0), ("of the other team", 1)])
+def test_a_record_that_has_masked_less_shows_no_change(earlier: str, changes: int) -> None:
+    old = {"resource aws_lb.a": {"comment": earlier}}
+    new = {"resource aws_lb.a": {"comment": "of the (hidden) (checksum 4b)"}}
+    assert len(list(compare_resources(with_masks_of(new, old), new))) == changes
 
 
 def test_a_chosen_name_stays_and_a_sensitive_value_does_not(tmp_path: Path) -> None:
