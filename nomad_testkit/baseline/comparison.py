@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from nomad_testkit.baseline.difference import PROBLEMS, Difference
 from nomad_testkit.baseline.losses import is_loss, is_same, is_set
+from nomad_testkit.baseline.partners import partners_of
 from nomad_testkit.baseline.record import (
     AT_TIMES,
     CLOUD,
@@ -24,6 +25,7 @@ from nomad_testkit.baseline.record import (
     TASK_STARTS,
     TIMERS,
     UNITS,
+    WARNINGS,
     Facts,
     Group,
     Record,
@@ -70,11 +72,14 @@ def compare(old: Record, new: Record) -> Comparison:
         loss = Difference("all hosts", OBSERVATION, "the cluster", True, None, is_loss=True, detail=why)
         return Comparison([loss], [f"everything: {why}"], is_of_another_cluster=True)
     old, new = without_log_text(old), without_log_text(new)
-    not_compared: list[str] = []
-    partners = _partners(old.groups, new.groups)
+    partners = partners_of(old, new)
     gone = sorted(old.groups.keys() - partners.values() - {SUITES})
     differences = [Difference(name, "hosts", "the group", True, None, is_loss=True) for name in gone]
+    added = sorted(new.groups.keys() - partners.keys() - {SUITES})
+    not_compared = [f"the group {name}: tonight's cluster does not have it" for name in gone]
+    not_compared += [f"the group {name}: the baseline does not have it" for name in added]
     is_resized = any(new.groups[name].hosts != old.groups[partner].hosts for name, partner in partners.items())
+    of_new_groups = {key for name in added for key in new.groups[name].sections.get(FINDINGS, {})}
     for name, group in sorted(new.groups.items()):
         if name not in partners:
             if name != SUITES:
@@ -84,7 +89,8 @@ def compare(old: Record, new: Record) -> Comparison:
         not_compared += found.not_compared
         for one in found.differences:
             detail = one.detail or new.details.get((name, one.section, one.key), "")
-            differences.append(replace(one, detail=detail))
+            stays_a_warning = _is_about_a_newcomer(one, old.groups[partners[name]], group, of_new_groups)
+            differences.append(replace(one, detail=detail, is_loss=one.is_loss and not stays_a_warning))
     of_views = compare_views(old, new)
     edits = without_echoes([*differences, *of_views.differences])
     return Comparison(list(map(under_one_subject, edits)), [*not_compared, *of_views.not_compared])
@@ -98,7 +104,7 @@ def compare_views(old: Record, new: Record) -> Comparison:
         if (earlier := old.views.get(view)) is None:
             not_compared.append(f"{view}: the baseline is of an earlier release, which did not record that")
             continue
-        partners = _partners(earlier, groups)
+        partners = partners_of(old, new, view)
         before, now = aligned(old, new, partners) if view == CLOUD else (earlier, groups)
         differences += compare_view(view, before, now, partners)
         for name, partner in partners.items():
@@ -141,6 +147,11 @@ def _by_kind(name: str, section: str, old: Group, new: Group, is_resized: bool) 
     for key, before, now in _changes(section, old, new):
         if section == UNITS and new.definitions.get(key) == MASKED:
             yield Difference(name, section, key, "active", MASKED, is_loss=False)
+        elif kind_of(section) in (METRICS, WARNINGS) and _is_upgraded(agent := section.partition(" ")[2], old, new):
+            yield Difference(name, section, key, before, now, is_loss=False, package=agent)
+        elif section == NODE and key.startswith("attr.") and None in (before, now) and _version(old) != _version(new):
+            agent = "nomad" if _is_upgraded("nomad", old, new) else "consul"
+            yield Difference(name, section, key, before, now, is_loss=False, package=agent)
         else:
             lost = is_loss(section, key, before, now) and not _is_explained(section, key, old, new, is_resized)
             yield Difference(name, section, key, before, now, lost)
@@ -173,17 +184,6 @@ def _of_hosts(name: str, old: Group, new: Group) -> Iterator[Difference]:
     # Terraform's roles are discovered, so only the earlier record shows that these servers kept jobs away from Raft.
     if "nomad_servers" in old.roles and "nomad_clients" in set(new.roles) - set(old.roles):
         yield Difference(name, "hosts", "a Nomad client on these servers", None, True, is_loss=True)
-
-
-def _partners(old: Mapping[str, Group], new: Mapping[str, Group]) -> dict[str, str]:
-    """Map tonight's groups to the earlier ones: by name, or if one was renamed by its roles."""
-    partners = {name: name for name in new if name in old}
-    for name in sorted(new.keys() - partners.keys() - {SUITES}):
-        free = sorted(old.keys() - partners.values() - {SUITES})
-        alike = [other for other in free if old[other].roles == new[name].roles]
-        if len(alike) == 1:
-            partners[name] = alike[0]
-    return partners
 
 
 def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value, Value]]:
@@ -224,6 +224,25 @@ def _is_explained(section: str, key: str, old: Group, new: Group, is_resized: bo
         return old.hosts > 1 and new.hosts == 1 and any(role.endswith("_servers") for role in new.roles)
     # The agents' fingerprints are theirs to rename; the drivers and the configuration show what is gone.
     return kind == NODE and key.startswith("attr.") and _version(old) != _version(new)
+
+
+def _is_about_a_newcomer(one: Difference, old: Group, new: Group, of_new_groups: Collection[str]) -> bool:
+    """Return whether a new warning of the audit has come with an agent or a group, as on a first night."""
+    from nomad_testkit.audit import rules
+
+    if one.section != FINDINGS or one.old is not None:
+        return False
+    rule = next((rule for rule in rules() if rule.id == rule_of(one.key)), None)
+    if rule is None or rule.severity != "warning":
+        return False
+    agents = [section for section in new.sections if kind_of(section) == CONFIG]
+    has_new_agent = any(section not in old.sections and not old.why_unseen(section) for section in agents)
+    return has_new_agent or (rule.scope == "cluster" and one.key in of_new_groups)
+
+
+def _is_upgraded(agent: str, old: Group, new: Group) -> bool:
+    before, now = (group.sections.get(f"{CONFIG} {agent}", {}).get(VERSION) for group in (old, new))
+    return bool(before and now) and before != now
 
 
 def _rules_of_clusters() -> set[str]:

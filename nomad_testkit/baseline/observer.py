@@ -17,6 +17,7 @@ from nomad_testkit.baseline.comparison import Comparison, compare
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.finality import is_final
 from nomad_testkit.baseline.look import Look, agents_of, general_for, look_at, metrics_of
+from nomad_testkit.baseline.partners import partners_of
 from nomad_testkit.baseline.record import (
     AT_TIMES,
     CONFIG,
@@ -28,6 +29,7 @@ from nomad_testkit.baseline.record import (
     UNIT,
     Facts,
     Group,
+    Identity,
     Record,
     Value,
     kind_of,
@@ -60,7 +62,14 @@ _NEVER_LATE = (CONFIG, LIMITS, UNIT)
 class Observer:
     """Looks at the hosts of a cluster, as often as it is asked to. It only reads."""
 
-    def __init__(self, cluster: Cluster, probes: Sequence[Started] = (), waivers: Iterable[Waiver] = ()) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        probes: Sequence[Started] = (),
+        waivers: Iterable[Waiver] = (),
+        identities: Mapping[str, Identity] | None = None,
+    ) -> None:
+        self._identities = identities or {}
         self._cluster, self._probes, self._waivers = cluster, probes, tuple(waivers)
         self._hosts = list(cluster.own_hosts)
         self._looks: dict[Host, list[Look]] = {host: [] for host in self._hosts}
@@ -120,7 +129,8 @@ class Observer:
             for one in facts.values():
                 for (section, key), text in one.details.items():
                     details[name, section, key] = text
-        return Record(groups, self._cluster.target.name, recorded_name(self._cluster.example), details)
+        example = recorded_name(self._cluster.example)
+        return Record(groups, self._cluster.target.name, example, details, identities=self._identities)
 
     def unapplied(self) -> list[str]:
         """List the settings that this machine has not put into effect on some host."""
@@ -128,9 +138,10 @@ class Observer:
 
     def may_have_a_new_error(self, old: Record) -> bool:
         """Return whether an error occurs now that `old` does not have, and that counts if it recurs."""
+        partners = partners_of(old, self.record())
         for host in self._hosts:
             for section, key in merging.over_time(self._looks[host]).doubtful:
-                if not _has(old, host.instance.group, section, key):
+                if not _has(old, partners.get(host.instance.group, ""), section, key):
                     return True
         return False
 
@@ -219,7 +230,10 @@ def _add_outcome(facts: merging.HostFacts, task: Started) -> None:
 
 @contextmanager
 def probed(
-    cluster: Cluster, waivers: Iterable[Waiver] = (), is_enough: Callable[[Observer], bool] = lambda observer: False
+    cluster: Cluster,
+    waivers: Iterable[Waiver] = (),
+    is_enough: Callable[[Observer], bool] = lambda observer: False,
+    identities: Mapping[str, Identity] | None = None,
 ) -> Iterator[Observer]:
     """Run a task with each driver on one client of each group, and yield an observer whose record is complete.
 
@@ -229,7 +243,7 @@ def probed(
     if cluster.has("nomad"):
         probes = [(client.host, probe) for client in one_client_a_group(cluster) for probe in client.probes]
     with started(cluster, "service", probes, STARTS) as tasks:
-        observer = Observer(cluster, tasks, waivers)
+        observer = Observer(cluster, tasks, waivers, identities)
         observer.look()
         observer.audit()
         if not is_enough(observer):

@@ -119,6 +119,18 @@ class Group:
 
 
 @dataclass(frozen=True)
+class Identity:
+    """What a group of hosts is, whatever it is called."""
+
+    addresses: tuple[str, ...] = ()
+    """Those of its auto scaling group or its instances in Terraform."""
+    moved_from: tuple[str, ...] = field(default=(), compare=False)
+    """The addresses from which `moved` blocks lead to these. They are not stored."""
+    earlier_names: tuple[str, ...] = ()
+    """Acceptances may hold these."""
+
+
+@dataclass(frozen=True)
 class Record:
     """How a cluster behaved. It has no secret, and nothing that belongs to one deployment, such as an address."""
 
@@ -133,6 +145,10 @@ class Record:
     """The groups of each view; release 0.6 recorded none."""
     names_owners: bool = True
     """Whether CLOUD names each chosen value after its resource. Release 0.7 recognized such values by patterns."""
+    identities: Mapping[str, Identity] = field(default_factory=dict)
+    """By the names of the groups; releases up to 0.8 recorded none."""
+    caveats: Sequence[str] = field(default=(), compare=False)
+    """A checksum of each thing that its night has not tested."""
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types, in an order that keeps the changes of its file small."""
@@ -142,7 +158,12 @@ class Record:
         results: dict[str, dict[str, str]] = {}
         for one in sorted(self.results, key=lambda one: (one.kind, one.subject)):
             results.setdefault(one.kind, {})[one.subject] = one.outcome
-        return {"target": self.target, "example": self.example, "groups": groups, "results": results, "views": views}
+        identities = {
+            name: {"addresses": list(one.addresses), "earlier_names": list(one.earlier_names)}
+            for name, one in sorted(self.identities.items())
+        }
+        about = {"target": self.target, "example": self.example, "identities": identities}
+        return {**about, "groups": groups, "results": results, "views": views, "caveats": sorted(self.caveats)}
 
     @classmethod
     def from_description(cls, facts: Mapping[str, Any]) -> Record:
@@ -160,7 +181,12 @@ class Record:
             for subject, outcome in outcomes.items()
         )
         target, example = str(facts.get("target", "")), str(facts.get("example", ""))
-        return cls(groups, target, example, results=results, views=views, names_owners=names_owners)
+        identities = {
+            name: Identity(tuple(map(str, one["addresses"])), earlier_names=tuple(map(str, one["earlier_names"])))
+            for name, one in facts.get("identities", {}).items()
+        }
+        caveats = tuple(map(str, facts.get("caveats", ())))
+        return cls(groups, target, example, {}, results, views, names_owners, identities, caveats)
 
 
 def _described(groups: Mapping[str, Group]) -> dict[str, Any]:

@@ -277,6 +277,10 @@ class Example:
     def preflight(self, terraform: Path | None) -> None:
         """Check that this machine has the program that deploys the example, which is `terraform` if that is given."""
 
+    def _resizes(self, role: str) -> bool:
+        """Return whether a run has another number of hosts than the team has written. The bundled ones are nobody's."""
+        return False
+
     def size_variables(self, role: str) -> tuple[str | None, ...]:
         """Return the variables that hold the sizes of a role's groups; None for a size that is no variable.
 

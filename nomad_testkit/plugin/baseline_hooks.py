@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit.errors import UsageError
+from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.night_request import request_of, trial_of
 from nomad_testkit.plugin.session import SETTINGS, is_night, row_of
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from nomad_testkit.audit.result import Entry
     from nomad_testkit.baseline.difference import Difference
     from nomad_testkit.baseline.record import Facts, Record
+    from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.results.acceptances import Accepted
 
 KNOWN = "known warning"
@@ -29,6 +31,7 @@ NOT_COMPARED = "not compared"
 _TOLD = ("accepted loss", "changed", NOT_COMPARED)
 _ACCEPTANCES: pytest.StashKey[list[Accepted]] = pytest.StashKey()
 _baseline: pytest.StashKey[Record | None] = pytest.StashKey()
+_earlier_names: pytest.StashKey[dict[str, Mapping[str, Sequence[str]]]] = pytest.StashKey()
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
@@ -66,6 +69,18 @@ def baseline_of(config: pytest.Config) -> Record | None:
             record = read_record(settings.baseline)
         config.stash[_baseline] = record
     return config.stash[_baseline]
+
+
+def earlier_names(config: pytest.Config, cluster: Cluster) -> Mapping[str, Sequence[str]]:
+    """Return the names that each group of a cluster has had, as far as the baseline knows."""
+    from nomad_testkit.provision.terraform.hosts.identities import identities_of
+
+    known = config.stash.setdefault(_earlier_names, {})
+    if cluster.run_id not in known and (earlier := baseline_of(config)):
+        with suppress(TestkitError):  # acceptances then match only today's names
+            identities = identities_of(cluster, earlier)
+            known[cluster.run_id] = {name: one.earlier_names for name, one in identities.items()}
+    return known.get(cluster.run_id, {})
 
 
 def new_baseline_of(config: pytest.Config) -> Path | None:

@@ -43,10 +43,12 @@ def digest(text: str) -> str:
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:4]
 
 
-def places_of(roles: Mapping[str, Sequence[str]]) -> dict[str, str]:
-    """Return each group's name and, if no other has them, its roles; `roles` has the groups of each role.
+def places_of(
+    roles: Mapping[str, Sequence[str]], earlier_names: Mapping[str, Sequence[str]] | None = None
+) -> dict[str, str]:
+    """Return each group's names and, if no other has them, its roles; `roles` has the groups of each role.
 
-    The name stays if a group is added, and the roles stay if it is renamed.
+    An acceptance covers a group with which it shares any of these.
 
     >>> places_of({"nomad_servers": ["control"], "nomad_clients": ["web", "gpu"]})
     {'control': 'control/nomad_servers', 'web': 'web', 'gpu': 'gpu'}
@@ -54,8 +56,13 @@ def places_of(roles: Mapping[str, Sequence[str]]) -> dict[str, str]:
     groups = [group for some in roles.values() for group in some]
     names = {group: "+".join(role for role in roles if group in roles[role]) for group in groups}
     counts = Counter(names.values())
-    places = {group: f"{group}/{name}" if counts[name] == 1 else group for group, name in names.items()}
-    return {group: _GENERATED.sub("#", place) for group, place in places.items()}
+    places = {}
+    for group, name in names.items():
+        parts = [group, *(earlier_names or {}).get(group, ())]
+        if counts[name] == 1:
+            parts.append(name)
+        places[group] = _GENERATED.sub("#", "/".join(parts))
+    return places
 
 
 def roles_or_name(place: str) -> str:

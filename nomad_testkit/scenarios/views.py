@@ -14,6 +14,7 @@ from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, FILES, Group, Re
 from nomad_testkit.baseline.views.cloud import cloud_view
 from nomad_testkit.baseline.views.comparison import LEAKS
 from nomad_testkit.baseline.views.files import OTHER_FILES, PROGRAMS, WRITERS, files_of, script
+from nomad_testkit.baseline.views.resources import MASKS
 from nomad_testkit.baseline.views.settings import SETTINGS
 from nomad_testkit.baseline.wording import without_run_id
 from nomad_testkit.cluster.cluster import Cluster
@@ -75,7 +76,7 @@ def _of_resources(run: Run, target: Target, roles: Mapping[str, tuple[str, ...]]
     if deployment is None:
         return {CLOUD: cloud_view(target, run.run_id, roles, without_run_id)}
     cloud = cloud_view(target, run.run_id, roles, deployment.general)
-    return {CLOUD: cloud, CONFIGURATION: {CONFIGURATION: Group(deployment.sections)}}
+    return {CLOUD: cloud, CONFIGURATION: {CONFIGURATION: Group(deployment.sections, written={MASKS: {}})}}
 
 
 def _files_of(hosts: Sequence[Host], deployment: Rendered | None) -> Group:

@@ -25,6 +25,7 @@ from nomad_testkit.plugin.judging import is_accepted
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import note_results, usable_settings
 from nomad_testkit.plugin.teardowns import spare_teardown
+from nomad_testkit.provision.terraform.hosts.identities import identities_of
 from nomad_testkit.scenarios.glance import Glance
 from nomad_testkit.scenarios.jobs.view import job_view, without_stand_ins
 from nomad_testkit.scenarios.views import leak_warnings, views_of
@@ -57,7 +58,8 @@ def test_nothing_is_lost(
         return is_accepted(request.node, loss.result())
 
     glance = Glance(nomad_cluster, earlier if may_leave(request.config) else None)
-    with probed(nomad_cluster, _nomad_waivers, is_enough=glance) as observer:
+    identities = identities_of(nomad_cluster, earlier)
+    with probed(nomad_cluster, _nomad_waivers, glance, identities) as observer:
         if earlier and not glance.record:
             observer.compared_with(earlier, within=loss_seconds(request.config), is_intended=is_intended)
         record = observer.record()

@@ -66,7 +66,7 @@ INSIDE = {
     "test_compare": (
         "baseline.comparison baseline.difference baseline.observer baseline.record plugin.baseline_hooks "
         "plugin.judging plugin.session scenarios.views baseline.host_news scenarios.glance plugin.review_hooks "
-        "plugin.teardowns suite.own_jobs scenarios.jobs.view"
+        "plugin.teardowns suite.own_jobs scenarios.jobs.view provision.terraform.hosts.identities"
     ),
     "test_backups": "suite.own_clusters",
     "test_encrypted": (

@@ -26,9 +26,11 @@ from nomad_testkit.provision.terraform.account.setup_example import read_setup
 from nomad_testkit.provision.terraform.account.zones import named_zones, zone_substitution
 from nomad_testkit.provision.terraform.config import configuration
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
+from nomad_testkit.provision.terraform.config.host_groups import host_groups, with_role
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import origins
 from nomad_testkit.provision.terraform.config.regions import unmet
+from nomad_testkit.provision.terraform.config.roles import CLIENTS, CONSUL, SERVERS, is_bastion
 from nomad_testkit.provision.terraform.copy.refused import Refused
 from nomad_testkit.provision.terraform.copy.sizes import Sizes
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -38,6 +40,7 @@ from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.root_lines import line_of
+from nomad_testkit.words import short_list
 
 
 def check_configuration(review: Review, settings: Settings) -> None:
@@ -60,9 +63,22 @@ def _check_example(review: Review, settings: Settings) -> None:
         settings = unsized
     if isinstance(example, TerraformExample):
         root = Module.read(example.folder, workspace=settings.workspace)
+        _ask_for_roles(review, example, root)
         _check_stack(review, Values(example, root, settings, settings.target == "embedded"))
     if review.added == before and not review.outside.keys() - {*(settings.allow_outside or ())}:
         preflight(example, settings)  # the night's own check, for whatever else it refuses
+
+
+def _ask_for_roles(review: Review, example: TerraformExample, root: Module) -> None:
+    """Ask about the groups whose names leave open whether they are part of the cluster."""
+    groups = host_groups(Scope(root, Inputs(example.variables, {})), example.other_hosts)
+    clear = [*with_role(groups, SERVERS), *with_role(groups, CLIENTS), *with_role(groups, CONSUL)]
+    unclear = [one.address for one in groups if not (one in clear or one.is_left_out or one.size == 0)]
+    if unclear := [address for address in unclear if not is_bastion(address)]:
+        review.notes.append(
+            f"are the hosts of {short_list(unclear, 4)} part of the cluster? A night decides by the agents that they "
+            "run, and does not resize them. If they are not, put the last word of each address into nomad_other_hosts"
+        )
 
 
 def _check_stack(review: Review, values: Values) -> None:

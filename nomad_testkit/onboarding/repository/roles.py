@@ -17,10 +17,11 @@ from nomad_testkit.onboarding.repository.templates import FoundTemplate
 from nomad_testkit.onboarding.repository.var_files import PACKER, alternatives_to, find_var_files
 from nomad_testkit.provision.terraform.ami_sets.matching import found_by
 from nomad_testkit.provision.terraform.ami_sets.words import ROLES, words_of
+from nomad_testkit.provision.terraform.config.roles import CLIENT, SERVER, VAULT
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.root_lines import line_of
 
-_OF_ROLES = ("nomad", "consul", "vault", "gpu", "server", "client")
+_OF_ROLES = ("nomad", "consul", VAULT, "gpu", SERVER, CLIENT)
 """The words that the name of a role may have, in their order."""
 _DISTRIBUTIONS = ("ubuntu", "debian", "amazon", "amzn", "centos", "rhel", "rocky", "alma", "fedora", "windows")
 _NO_ROLE = re.compile(

@@ -21,9 +21,10 @@ from nomad_testkit.onboarding.values.validations import Validations
 from nomad_testkit.provision.terraform.account.resources import TO_FILL_IN
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
 from nomad_testkit.provision.terraform.config.flows import CONDITION, KEY, Flow, Share, flows_in
-from nomad_testkit.provision.terraform.config.host_groups import BOUNDS, SERVERS, host_groups, number_in, with_role
+from nomad_testkit.provision.terraform.config.host_groups import BOUNDS, host_groups, number_in, with_role
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import ANY, Path
+from nomad_testkit.provision.terraform.config.roles import OTHER, SERVERS
 from nomad_testkit.provision.terraform.config.server_counts import count_names, server_counts
 from nomad_testkit.redaction import is_secret_name
 from nomad_testkit.settings import Settings
@@ -340,7 +341,7 @@ class Chooser:
 
         def roles(value: bool) -> set[str]:
             scope = Scope(self.root, Inputs({**self.known, part.name: value}, {}))
-            return {group.role for group in host_groups(scope) if group.size != 0} - {"other"}
+            return {group.role for group in host_groups(scope) if group.size != 0} - {OTHER}
 
         return not part.depth and roles(True) > roles(False)
 

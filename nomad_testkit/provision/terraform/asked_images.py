@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.provision.terraform.ami_sets.places import Kind, Place, find_places
-from nomad_testkit.provision.terraform.variables.values import NO_AGENT, Values
+from nomad_testkit.provision.terraform.config.roles import has_no_agent
+from nomad_testkit.provision.terraform.variables.values import Values
 
 
 @dataclass
@@ -25,7 +26,7 @@ class AskedImage:
     @property
     def is_for_agents(self) -> bool:
         """Whether a host of the cluster may boot it, and not only a bastion or the like."""
-        return not self.users or not all(map(NO_AGENT.search, self.users))
+        return not self.users or not all(map(has_no_agent, self.users))
 
 
 def asked_images(values: Values) -> list[AskedImage]:

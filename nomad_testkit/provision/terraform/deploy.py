@@ -31,6 +31,7 @@ from nomad_testkit.provision.terraform.account.zones import provide_zones
 from nomad_testkit.provision.terraform.ami_sets.giving import give_amis
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+from nomad_testkit.provision.terraform.config.roles import is_bastion, named_by_setting
 from nomad_testkit.provision.terraform.copy.home_keys import give_home_keys
 from nomad_testkit.provision.terraform.copy.nested_calls import pin_nested_calls
 from nomad_testkit.provision.terraform.copy.old_versions import lift_old_versions
@@ -45,7 +46,7 @@ from nomad_testkit.provision.terraform.guards.preflight import notices, refuse
 from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
-from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
+from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs, stand_in_line
 from nomad_testkit.provision.terraform.overrides import write_override
 from nomad_testkit.provision.terraform.planned import strings_in
@@ -133,7 +134,7 @@ def apply_terraform(
     own = own_part(state, run)
     groups = find_groups(example, own)
     refuse_older(groups, own, target, started)
-    others = _others([group.name for group in groups], context)
+    others = _others(groups, context)
     hosts = adopt(groups, run_id=run.run_id, target=target, tags=tags, deadline=deadline)
     await_tags(groups, run_id=run.run_id, target=target, deadline=deadline)
     if others := tuple(dict.fromkeys([*others, *_unrelated(example, context)])):
@@ -316,13 +317,19 @@ def _runner(
     return Runner(tool, workspace.directory, {**variables, **routing}, workspace.log, workspace.secrets)
 
 
-def _others(groups: Sequence[str], context: Context) -> tuple[str, ...]:
+def _others(groups: Sequence[Group], context: Context) -> tuple[str, ...]:
     """List the groups that nobody needs to look at. Raise SettingsError if the setting names an unknown one."""
-    given = context.settings.other_hosts or ()
-    for name in (name for name in given if name not in groups):
-        source = context.settings.source("other_hosts")
-        raise SettingsError(f"{source}: found {name!r}, expected one of the groups {', '.join(groups)}")
-    return tuple(group for group in groups if group in given or is_bastion(group))
+    names = [group.name for group in groups]
+    by_address = {group.address: group.name for group in groups if group.address}
+    others = set(filter(is_bastion, names))
+    for name in context.settings.other_hosts or ():
+        # A group gets another short name when a similar one is added.
+        meant = {name} if name in names else {by_address[one] for one in named_by_setting(by_address, [name])}
+        if not meant:
+            source = context.settings.source("other_hosts")
+            raise SettingsError(f"{source}: found {name!r}, expected one of the groups {', '.join(names)}")
+        others |= meant
+    return tuple(name for name in names if name in others)
 
 
 def _unrelated(example: TerraformExample, context: Context) -> list[str]:

@@ -18,6 +18,8 @@ from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts, Roles
 from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES, GroupOutputs, find_groups, size_variables
 from nomad_testkit.provision.terraform.config.configuration import Configuration, Declared
+from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
+from nomad_testkit.provision.terraform.config.host_groups import host_groups, with_role
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.config.sizes import Resizing
 from nomad_testkit.provision.terraform.tool import find_tool
@@ -47,6 +49,8 @@ class TerraformExample(Example):
     """The outputs of its lower roots by the names of their states, once these are applied."""
     wanted_sizes: Mapping[str, int] = field(default_factory=dict)
     """The numbers of hosts that the settings ask for, by role."""
+    other_hosts: tuple[str, ...] = field(default=(), kw_only=True)
+    """The groups that the settings leave out of the cluster."""
     variables: Mapping[str, Any] = field(repr=False, kw_only=False)
     """Not in its repr, which a failing test shows: values may be sensitive."""
 
@@ -110,6 +114,8 @@ class TerraformExample(Example):
             with errors_as(SettingsError, settings.source("var_file"), ExampleError):
                 example = self.of(self.folder, settings.var_file).replace(**self.given)
             return example.with_settings(settings)
+        if settings.other_hosts and settings.other_hosts != self.other_hosts:
+            return dataclasses.replace(self, other_hosts=settings.other_hosts).with_settings(settings)
         named = self.configuration.variables.get("ami_id")
         if not (named and named.primitive):  # the deployment finds the variables of other names that take an AMI
             settings = dataclasses.replace(settings, ami=None)
@@ -129,7 +135,7 @@ class TerraformExample(Example):
     def _require_resizable(self, role: str, size: int, settings: Settings) -> None:
         """Raise SettingsError before anything is built, if a copy could not get this size."""
         root = Module.read(self.folder, workspace=settings.workspace)
-        resizing = Resizing(root, dict(self.variables), self.given)
+        resizing = Resizing(root, dict(self.variables), self.given, self.other_hosts)
         try:
             if group := resizing.group_of(role, size):
                 resizing.resize(group, role, size)
@@ -141,6 +147,14 @@ class TerraformExample(Example):
         """The wanted sizes; a variable that was given another value since then wins."""
         by_variable = {role: self._size(role) for role in self.wanted_sizes if self.size_variable_of(role)}
         return {**self.wanted_sizes, **by_variable}
+
+    def _resizes(self, role: str) -> bool:
+        """Return whether the settings give a role another number of hosts than the configuration has."""
+        if role not in self.wanted_sizes:
+            return False
+        scope = Scope(Module.read(self.folder), Inputs(self.variables_as_written(), {}))
+        sizes = [group.size for group in with_role(host_groups(scope, self.other_hosts), role)]
+        return sizes != [self.current_sizes[role]]
 
     def size_variable_of(self, role: str) -> str | None:
         """Return the variable for the size of a role, if it has exactly one."""
@@ -168,7 +182,7 @@ class TerraformExample(Example):
         from nomad_testkit.provision.terraform.variables import inputs
 
         name = self._size_variable(role)
-        return (name,) if name else inputs.size_variables(self.configuration, role) or (None,)
+        return (name,) if name else inputs.size_variables(self.configuration, role, self.other_hosts) or (None,)
 
     def values(self, run_id: str) -> dict[str, Any]:
         """Return the variables; the deployment sets those that are unique to a run."""

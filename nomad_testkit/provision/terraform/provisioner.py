@@ -21,6 +21,7 @@ from nomad_testkit.provision.base import Machines, Waiting
 from nomad_testkit.provision.ec2 import Ec2Provisioner
 from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
 from nomad_testkit.provision.terraform.account.setup import homes, release_setup, uses_setup, with_setup
+from nomad_testkit.provision.terraform.config.roles import is_bastion
 from nomad_testkit.provision.terraform.deploy import KIND, apply_terraform, destroy_terraform, made_by_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.adopted import adopted_names
@@ -29,7 +30,7 @@ from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags
 from nomad_testkit.provision.terraform.hosts.credentials import await_credentials
 from nomad_testkit.provision.terraform.hosts.groups import groups_in
 from nomad_testkit.provision.terraform.hosts.login import with_login
-from nomad_testkit.provision.terraform.hosts.role_discovery import await_roles, is_bastion
+from nomad_testkit.provision.terraform.hosts.role_discovery import await_roles
 from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE, remember_secrets
 from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.provision.terraform.workspace import Workspace

@@ -16,9 +16,10 @@ from nomad_testkit.errors import DeployError, ExampleError, TerraformError
 from nomad_testkit.provision.terraform.asked_images import AskedImage, asked_images
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.config.providers import aws_providers
+from nomad_testkit.provision.terraform.config.roles import has_no_agent
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stand_in import stand_in_of
-from nomad_testkit.provision.terraform.variables.values import NO_AGENT, Values
+from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.workspace import Workspace, saved_plan
 from nomad_testkit.settings import NO_DOWNLOADS
 from nomad_testkit.targets.base import find_image
@@ -96,7 +97,7 @@ def _answer(answers: Answers, lookup: Lookup, imitation: str) -> None:
         answers.with_download(lookup, login)
     except SourceUnavailable as why:
         # The imitation is a Debian 12 without agents, which is what was asked for.
-        is_for_agents = lookup.is_of_vendor and not NO_AGENT.search(str(lookup)) and not imitation
+        is_for_agents = lookup.is_of_vendor and not has_no_agent(str(lookup)) and not imitation
         if answers.line(lookup) or (settings.source_required and is_for_agents):
             if not settings.source_stand_in:
                 error = DeployError(f"the embedded EC2 has no image for {lookup}: {why}")

@@ -15,7 +15,8 @@ from nomad_testkit.errors import SettingsError, near_miss
 from nomad_testkit.provision.terraform.account.first_stage import covers
 from nomad_testkit.provision.terraform.ami_sets.places import Kind, Place, find_places
 from nomad_testkit.provision.terraform.ami_sets.words import AGENTS, ROLES, named_in, words_of
-from nomad_testkit.provision.terraform.variables.values import NO_AGENT, Values
+from nomad_testkit.provision.terraform.config.roles import has_no_agent
+from nomad_testkit.provision.terraform.variables.values import Values
 
 KEY = "nomad_ami_for"
 NONE = "none"
@@ -166,7 +167,7 @@ class _Matcher:
         if own := self._by_address(place):
             return own
         text = f"{place.address} {place.source}"
-        if NO_AGENT.search(place.address):
+        if has_no_agent(place.address):
             return [NONE]
         if of_source:
             return of_source

@@ -5,23 +5,26 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
-ROLES = frozenset({"server", "client"})
+from nomad_testkit.provision.terraform.config.roles import BASTION, CLIENT, GATEWAY, SERVER, VAULT, kinds_in, words_for
+
+ROLES = frozenset({SERVER, CLIENT})
 AGENTS = frozenset({"nomad", "consul"})
 _KNOWN = re.compile(r"(nomad|consul|server|client|worker)(?:s(?![a-z]))?")
 _IMPLIED = frozenset({"nomad", "ami", "image", "node"})
 """A build may have these in its name although its place does not."""
-_OTHERS = frozenset({"consul", "vault", "bastion", "jump", "nat", "vpn"})
+_OTHERS = words_for(BASTION, GATEWAY, VAULT) | {"consul"}
 """A vault_server need not boot the AMI that is called server."""
 
 
 def words_of(text: str) -> frozenset[str]:
-    """Return the words of a name; a worker is a client.
+    """Return the words of a name, and those for the roles that they mean.
 
     >>> sorted(words_of('module.nomadservers["gpuWorkers"]'))
     ['client', 'gpu', 'module', 'nomad', 'server']
     """
     apart = _KNOWN.sub(r" \1 ", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", text).lower())
-    return frozenset(re.findall(r"[a-z]+|[0-9]+", apart.replace(" worker ", " client ")))
+    words = frozenset(re.findall(r"[a-z]+|[0-9]+", apart))
+    return words - {"worker"} | (kinds_in(apart) & ROLES)
 
 
 def named_in(text: str, names: Collection[str]) -> list[str]:

@@ -27,12 +27,13 @@ from nomad_testkit.provision.terraform.changes.regrouping import (
     run_tags,
 )
 from nomad_testkit.provision.terraform.changes.rollout_watch import INTERVAL, RolloutWatch
+from nomad_testkit.provision.terraform.config.roles import is_bastion
 from nomad_testkit.provision.terraform.deploy import refuse_region
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
 from nomad_testkit.provision.terraform.hosts.groups import Group, holders
 from nomad_testkit.provision.terraform.hosts.login import with_login
-from nomad_testkit.provision.terraform.hosts.role_discovery import RoleDiscovery, is_bastion
+from nomad_testkit.provision.terraform.hosts.role_discovery import RoleDiscovery
 from nomad_testkit.provision.terraform.stand_in import (
     report_recorded,
 )

@@ -3,22 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.provision.terraform.config.evaluation import Instance, Scope
+from nomad_testkit.provision.terraform.config.roles import OTHER, SERVERS, named_by_setting, role_in, words_in
 
-SERVERS, CLIENTS, CONSUL, OTHER = "nomad_servers", "nomad_clients", "consul_servers", "other"
 BOUNDS = ("min_size", "desired_capacity", "max_size")
 """The sizes of an auto scaling group, from the smallest to the greatest."""
 
 _SINGLE_HOSTS = ("aws_instance", "aws_spot_instance_request")
-_SERVER_WORDS = {"server", "servers", "master", "masters", "leader", "leaders", "manager", "managers", "control"}
-_CLIENT_WORDS = {"client", "clients", "worker", "workers"}
-_OTHER_WORDS = {"bastion", "jump", "nat", "vpn", "vault", "db", "database"}
 _DESCRIBING = re.compile(r"name|name_prefix|cluster_name|tags?|(\w+_)?role|user_data\w*")
 
 
@@ -33,6 +30,8 @@ class HostGroup:
     """The argument with its size; empty for a single host."""
     size: int | None
     """None if only Terraform can compute it."""
+    is_left_out: bool = False
+    """Whether nomad_other_hosts names it."""
 
     @property
     def is_auto_scaling(self) -> bool:
@@ -47,23 +46,26 @@ class HostGroup:
     @property
     def role(self) -> str:
         """The role that its address shows, or else its names, tags and user data; empty if none does."""
+        if self.is_left_out:
+            return OTHER
         blocks = [self.resource, *_calls(self.resource.scope)]
         texts = [str(value) for one in blocks for name, value in one.block.body.items() if _DESCRIBING.fullmatch(name)]
-        if role := _role_in(f"{self.address} {self.resource.block.labels[1]}"):
+        if role := role_in(f"{self.address} {self.resource.block.labels[1]}"):
             return role
         # The user data of a client also mentions servers, so only the names of its files count.
         names = [" ".join(re.findall(r"[\w-]+\.(?:sh|tpl|tftpl|ya?ml)\b", text)) or text for text in texts]
-        return next(filter(None, (_role_in(name) for name in names if "\n" not in name and "\\n" not in name)), "")
+        return next(filter(None, (role_in(name) for name in names if "\n" not in name and "\\n" not in name)), "")
 
 
-def host_groups(root: Scope) -> list[HostGroup]:
+def host_groups(root: Scope, other_hosts: Collection[str] = ()) -> list[HostGroup]:
     """List the groups that are not switched off."""
     groups: dict[str, HostGroup] = {}
     for one in root.walk():
         if one.block.kind == "resource" and one.block.labels[0] in (*_SINGLE_HOSTS, "aws_autoscaling_group"):
             group = _group(one)
             groups.setdefault(f"{group.address} {one.block.address}", group)
-    return list(groups.values())
+    left_out = named_by_setting(groups, other_hosts)
+    return [replace(group, is_left_out=key in left_out) for key, group in groups.items()]
 
 
 def with_role(groups: Sequence[HostGroup], role: str) -> list[HostGroup]:
@@ -84,11 +86,6 @@ def number_in(scope: Scope, value: Any) -> int | None:
     return None
 
 
-def words_in(text: str) -> set[str]:
-    """Split a name or an address into words."""
-    return set(re.findall(r"[a-z]+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", text).lower()))
-
-
 def _group(resource: Instance) -> HostGroup:
     body = resource.block.body
     if resource.block.labels[0] not in _SINGLE_HOSTS:
@@ -99,7 +96,7 @@ def _group(resource: Instance) -> HostGroup:
         if argument := next((name for name in ("count", "for_each") if name in one.block.body), ""):
             instances = one.scope.instances(one.block.kind, *one.block.labels)
             # Keys such as "server" and "client" tell groups apart.
-            if len({_role_in(other.index) for other in instances}) == 1:
+            if len({role_in(other.index) for other in instances}) == 1:
                 repeated.append(HostGroup(resource, one, argument, len(instances) if one.index else None))
     # Many modules have a switch such as `count = var.create ? 1 : 0`, and their call has the size.
     return next((one for one in repeated if one.size != 1), None) or next(
@@ -111,14 +108,3 @@ def _calls(scope: Scope) -> Iterator[Instance]:
     while scope.call:
         yield scope.call
         scope = scope.call.scope
-
-
-def _role_in(text: str) -> str:
-    words = words_in(text)
-    if words & _CLIENT_WORDS:
-        return "" if words & _SERVER_WORDS else CLIENTS
-    if "nomad" not in words and "consul" in words:
-        return CONSUL
-    if words & _OTHER_WORDS and not {"nomad", "vault"} <= words:
-        return OTHER
-    return SERVERS if words & _SERVER_WORDS else ""

@@ -26,9 +26,9 @@ from nomad_testkit.provision.terraform.config.host_groups import (
     host_groups,
     number_in,
     with_role,
-    words_in,
 )
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+from nomad_testkit.provision.terraform.config.roles import words_in
 
 _REFERENCE = re.compile(r'"?\$\{(var|local)\.([\w-]+)((?:\.[A-Za-z_][\w-]*|\["[\w-]+"\])*)\}"?')
 _OF_THE_NETWORK = {"az", "azs", "zone", "zones", "subnet", "subnets"}
@@ -69,6 +69,7 @@ class Resizing:
     variables: dict[str, Any] = field(repr=False)
     fixed: Collection[str] = ()
     """The root variables that the user has given, which stay."""
+    other_hosts: Collection[str] = ()
     overrides: dict[Site, str] = field(default_factory=dict)
     """The new expression of each argument, at its site without a path and a key."""
     changed: set[str] = field(default_factory=set)
@@ -80,12 +81,17 @@ class Resizing:
         """The root module's scope."""
         return Scope(self.root, Inputs(self.variables, {}))
 
+    @property
+    def groups(self) -> list[HostGroup]:
+        """The groups of hosts, with the sizes that they have so far."""
+        return host_groups(self.scope, self.other_hosts)
+
     def group_of(self, role: str, size: int) -> HostGroup | None:
         """Return the group that has to change; None if the role has that size. Raise SettingsError.
 
         It is None too while a module that is not downloaded may have the role's hosts.
         """
-        every = host_groups(self.scope)
+        every = self.groups
         if not (self.root.installed or self.root.is_complete or any(one.role == role for one in every)):
             return None
         groups, hosts = with_role(every, role), role.removeprefix("nomad_")

@@ -11,14 +11,13 @@ from nomad_testkit.errors import SettingsError, errors_as
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
 from nomad_testkit.provision.terraform.config.host_groups import (
-    CONSUL,
-    SERVERS,
     HostGroup,
     host_groups,
     number_in,
     with_role,
 )
 from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.roles import CONSUL, SERVERS
 from nomad_testkit.provision.terraform.config.server_counts import ServerCount, scripts_of, server_counts
 from nomad_testkit.provision.terraform.config.sizes import Resizing, relative
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -37,7 +36,7 @@ class Sizes:
     @classmethod
     def find(cls, example: TerraformExample, root: Module, top: Path) -> Sizes:
         """Search the modules `root`, and their scripts below `top`. Raise SettingsError."""
-        sizes = cls(Resizing(root, dict(example.variables), example.given))
+        sizes = cls(Resizing(root, dict(example.variables), example.given, example.other_hosts))
         for role, size in example.current_sizes.items():
             with errors_as(SettingsError, f"{role} = {size}: {example.folder}", SettingsError):
                 sizes._add(example, role, size, top)
@@ -73,7 +72,7 @@ class Sizes:
         resizing, variable = self.resizing, example.size_variable_of(role)
         before = Scope(resizing.root, Inputs(example.variables_as_written(), {}))
         if variable:
-            groups = with_role(host_groups(resizing.scope), role)
+            groups = with_role(resizing.groups, role)
             if len(groups) != 1 or groups[0].size != size:
                 return
             group, places = groups[0], resizing.widen(groups[0], role)
@@ -95,7 +94,7 @@ class Sizes:
     def _stale_counts(self, group: HostGroup, old: int, size: int, top: Path) -> Iterator[ServerCount]:
         """Yield the counts that fit the old size only. One that was wrong before stays, so that a check finds it."""
         resizing = self.resizing
-        has_consul_servers = any(one.role == CONSUL and one.size != 0 for one in host_groups(resizing.scope))
+        has_consul_servers = any(one.role == CONSUL and one.size != 0 for one in resizing.groups)
         scopes = {scope.module.folder.resolve(): scope for scope in resizing.scope.scopes()}
         scopes[group.resource.scope.module.folder.resolve()] = group.resource.scope
         for one in server_counts(scripts_of(resizing.root, top)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from nomad_testkit.provision.terraform.state import Resource, State
 
@@ -29,6 +29,8 @@ class Group:
     """The number of hosts with the tag."""
     output: str = ""
     """The output that names the auto scaling group, if one does."""
+    address: str = field(default="", compare=False)
+    """That of its first resource; empty if an output names the group."""
 
 
 def groups_in(state: State, *, besides: Sequence[Group] = ()) -> list[Group]:
@@ -46,9 +48,9 @@ def groups_in(state: State, *, besides: Sequence[Group] = ()) -> list[Group]:
             members.setdefault((*_words(resource), unique), []).append(resource)
     names = _names([key[:-1] for key in members], taken=[group.name for group in besides])
     return [
-        Group(name, instance_ids=tuple(map(_id, resources)))
+        Group(name, instance_ids=tuple(map(_id, resources)), address=resources[0].address)
         if resources[0].type in _IDS
-        else Group(name, asg_name=_id(resources[0]))
+        else Group(name, asg_name=_id(resources[0]), address=resources[0].address)
         for name, resources in zip(names, members.values(), strict=True)
     ]
 

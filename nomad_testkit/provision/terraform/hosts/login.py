@@ -13,8 +13,8 @@ from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.ec2 import store_login
+from nomad_testkit.provision.terraform.config.roles import is_bastion
 from nomad_testkit.provision.terraform.hosts.credential_sources import mask_likely_tokens
-from nomad_testkit.provision.terraform.hosts.role_discovery import is_bastion
 from nomad_testkit.provision.terraform.state import Applied, State
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import Target, find_image, is_real_account

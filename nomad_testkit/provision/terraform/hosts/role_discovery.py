@@ -27,6 +27,7 @@ from nomad_testkit.hcl.syntax import read_text
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Waiting
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
+from nomad_testkit.provision.terraform.config.roles import CLIENT, kinds_in
 from nomad_testkit.provision.terraform.hosts.adoption import adopt
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.provision.terraform.state import Applied
@@ -39,8 +40,8 @@ LATE_SECONDS = 90.0
 _LOOK_SECONDS = 60.0
 _STARTS_NOMAD = r"run-nomad|nomad agent|(systemctl|service) [^#;|&]*((enable|start) [^#;|&]*nomad|nomad (re)?start)"
 _STAGE = with_variables(script(__file__, "user_data_stage.sh"), unit=USER_DATA_UNIT, starts_nomad=_STARTS_NOMAD)
-_BASTION = re.compile(r"(^|_)(bastions?|jump_?(hosts?|box|servers?)?)(_|$)")
-_OF_NOMAD = re.compile(r"(^|_)(clients?|workers?)(_|$)|^(nomad_?)?(servers?|nodes?|agents?)?$")
+_ONLY_OF_NOMAD = re.compile(r"(nomad_?)?(servers?|nodes?|agents?)?")
+"""A name without any word of another product."""
 OTHER_HOSTS = "if these hosts are not part of the cluster, leave them out with --nomad-other-hosts"
 AGENT_MISSING = "agent-missing"
 ROLES_FOUND = "agents started"
@@ -69,11 +70,6 @@ class Layout:
     """The groups that are not part of the cluster."""
     moved: Mapping[str, str] = field(default_factory=dict)
     """The new group of each instance whose group had hosts of several roles."""
-
-
-def is_bastion(group: str) -> bool:
-    """Return whether a group's name says that it only gives access to others."""
-    return bool(_BASTION.search(group))
 
 
 class RoleDiscovery:
@@ -235,7 +231,7 @@ def is_named_for_agents(group: str) -> bool:
 
 
 def _is_named_for_nomad(group: str) -> bool:
-    return bool(_OF_NOMAD.search(group)) and "consul" not in group
+    return "consul" not in group and (CLIENT in kinds_in(group) or bool(_ONLY_OF_NOMAD.fullmatch(group)))
 
 
 def _nomad_roles(host: Seen) -> frozenset[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,6 +12,14 @@ from nomad_testkit.provision.terraform.config.cluster_outputs import ROLES, find
 from nomad_testkit.provision.terraform.config.configuration import Configuration
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.config.origins import ANY, Origin, Path, origins
+from nomad_testkit.provision.terraform.config.roles import (
+    OTHER,
+    kinds_in,
+    named_by_setting,
+    role_in,
+    words_for,
+    words_in,
+)
 
 _HOSTS = "aws_(instance|spot_instance_request|launch_template|launch_configuration)"
 
@@ -37,7 +45,6 @@ VPCS, SUBNETS = (VPC, Kind("aws_vpc", "id")), (SUBNET, Kind("aws_subnet", "id"))
 """With the lookups by id."""
 ZONE = Kind(r"aws_\w+", "availability_zone", "availability_zone", "availability_zones|azs")
 _SIZE = Kind("aws_(instance|autoscaling_group)", "count|desired_capacity")
-_ROLE_WORDS = {"servers": {"server", "servers"}, "clients": {"client", "clients", "worker", "workers"}}
 _SIZE_WORDS = {"num", "number", "of", "count", "size", "desired", "capacity", "cluster", "asg", "n"}
 _SIZE_WORDS |= {"instance", "instances", "node", "nodes"}
 
@@ -97,28 +104,32 @@ def key_pair_variables(root: Module) -> dict[str, list[Path]]:
     return {name: paths for name, paths in variables_of(uses(root, KEY_PAIR)).items() if name not in own}
 
 
-def size_variables(configuration: Configuration, role: str) -> tuple[str, ...]:
+def size_variables(configuration: Configuration, role: str, other_hosts: Collection[str] = ()) -> tuple[str, ...]:
     """List the variables for the number of hosts with a role, such as nomad_servers.
 
     These have usual names, such as ``server_count``, or else set the size of a resource whose name has the role's.
     """
     agent, _, part = role.partition("_")
-    other = "consul" if agent == "nomad" else "nomad"
+    other, kind = "consul" if agent == "nomad" else "nomad", part.removesuffix("s")
 
     def fits(text: str) -> bool:
-        return bool(_words(text) & _ROLE_WORDS[part]) and (other not in _words(text) or agent in _words(text))
+        return kind in kinds_in(text) and (other not in words_in(text) or agent in words_in(text))
 
-    numbers = [name for name, variable in configuration.variables.items() if variable.may_be_number]
-    usual = _SIZE_WORDS | _ROLE_WORDS[part] | {"nomad", "consul"}
-    names = [name for name in numbers if fits(name) and _words(name) <= usual]
+    every = uses(Module.read(configuration.folder), _SIZE)
+    left_out = named_by_setting({use.address for use in every}, other_hosts)
+    own = [use for use in every if use.address not in left_out and role_in(use.address) != OTHER]
+    only_of_others = variables_of(every).keys() - variables_of(own).keys()
+    numbers = [name for name, one in configuration.variables.items() if one.may_be_number]
+    usual = _SIZE_WORDS | words_for(kind) | {"nomad", "consul"}
+    names = [name for name in numbers if fits(name) and words_in(name) <= usual and name not in only_of_others]
     if not names:
-        sized = variables_of([use for use in uses(Module.read(configuration.folder), _SIZE) if fits(use.address)])
+        sized = variables_of([use for use in own if fits(use.address)])
         names = [name for name in numbers if () in sized.get(name, ())]
-    return tuple([name for name in names if agent in _words(name)] or names)
-
-
-def _words(text: str) -> set[str]:
-    return set(re.findall(r"[a-z]+", text.lower()))
+    names = [name for name in names if agent in words_in(name)] or names
+    if kind != "server":
+        return tuple(names)
+    # There may be several pools of clients; but beside `server_count`, a `master_count` is that of something else.
+    return tuple([name for name in names if not words_in(name) & words_for(kind) - {kind, part}] or names)
 
 
 def _uses(module: Module, kind: Kind) -> Iterator[Use]:

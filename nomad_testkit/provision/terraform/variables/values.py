@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.downloads.source_images.mapping import is_mapped
 from nomad_testkit.provision.terraform.config.origins import ANY, UNKNOWN, Path
+from nomad_testkit.provision.terraform.config.roles import has_no_agent
 from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.targets.base import Target, find_image
 from nomad_testkit.targets.network import REGION, address_blocks
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
 _NAMES = ("cluster_name", "nomad_cluster_name", "consul_cluster_name")
 _LISTS = ("allowed_inbound_cidr_blocks", "allowed_ssh_cidr_blocks")
 _WELL_KNOWN = ("nomad_testkit_run", "aws_region", "region", *_NAMES, "cluster_tag_value", "ssh_key_name", *_LISTS)
-NO_AGENT = re.compile(r"bastion|jump|(?<![a-z])(nat|vpn)(?![a-z])", re.IGNORECASE)
 _LIST = re.compile(r"(list|set)(\((string|any)\))?|")
 Variables = Mapping[str, list[Path]]
 
@@ -141,7 +141,7 @@ class Values:
         """List the arguments of resources that need the chosen image, and that no variable reaches."""
         if not self.chosen_image or "ami_id" in self.image_variables:
             return []
-        found = [use for use in self.image_uses if use.block.kind == "resource" and not NO_AGENT.search(use.address)]
+        found = [use for use in self.image_uses if use.block.kind == "resource" and not has_no_agent(use.address)]
         return [use for use in found if not any(origin.variable for origin in use.origins)]
 
     def key_pairs(self, run_id: str, target: Target) -> dict[str, Any]:
@@ -239,7 +239,7 @@ class Values:
         """Return whether an AMI variable is for hosts without agents, or one that upstream's `ami_id` is beside."""
         addresses = [use.address for use in self.image_uses if name in inputs.variables_of([use])]
         beside = self.upstream and name != "ami_id" and "ami_id" in self.image_variables
-        return beside or bool(NO_AGENT.search(name)) or (bool(addresses) and all(map(NO_AGENT.search, addresses)))
+        return beside or bool(has_no_agent(name)) or (bool(addresses) and all(map(has_no_agent, addresses)))
 
     def _is_optional(self, name: str) -> bool:
         return not self.example.configuration.variables[name].required or name in self.example.assigned

@@ -11,6 +11,7 @@ from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.api_protection import configured_roles
 from nomad_testkit.errors import BrokenError, Cause, notes_of
 from nomad_testkit.examples.roles import Roles
+from nomad_testkit.provision.terraform.config.roles import is_bastion
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.groups import Group, groups_in
 from nomad_testkit.provision.terraform.hosts.role_discovery import (
@@ -19,7 +20,6 @@ from nomad_testkit.provision.terraform.hosts.role_discovery import (
     RoleDiscovery,
     Seen,
     await_roles,
-    is_bastion,
     lacking_agents,
     layout,
     mentions_nomad,

@@ -102,6 +102,10 @@ CHANGED = {
         {"main": hosts("consul_server", "count = 3") + hosts("nomad", "count = 3") + hosts("bastion")},
         {"resource.aws_instance.nomad.count": 1},
     ),
+    "beside Vault": (
+        {"main": hosts("vault_server", "count = 5") + hosts("nomad_master", "count = 3")},
+        {"resource.aws_instance.nomad_master.count": 1},
+    ),
     "right already": ({"main": hosts("server")}, {}),
 }
 
@@ -111,6 +115,14 @@ def test_a_size_changes_where_it_is_written(tmp_path, files, expected):
     found = sized(tmp_path, files)
     assert overrides(tmp_path) == expected
     assert len(found.substitutions) == bool(expected)
+
+
+@pytest.mark.parametrize(("name", "settings"), [("vault_server", {}), ("git_server", {"other_hosts": ("git_server",)})])
+def test_the_variable_of_other_servers_stays(tmp_path, name, settings):
+    main = 'variable "n" { default = 5 }\n' + hosts(name, "count = var.n") + hosts("masters", "count = 3")
+    example = TerraformExample.of(write(tmp_path, main=main)).with_settings(Settings(servers=1, **settings))
+    Sizes.find(example, Module.read(tmp_path), tmp_path).write(tmp_path)
+    assert (dict(example.given), overrides(tmp_path)) == ({}, {"resource.aws_instance.masters.count": 1})
 
 
 def test_the_substitution_names_each_place(tmp_path):
