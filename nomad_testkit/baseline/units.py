@@ -6,6 +6,7 @@ import re
 
 from nomad_testkit.baseline.record import CONFIG, LIMITS, Value, kind_of
 from nomad_testkit.baseline.wording import in_words
+from nomad_testkit.redaction import HIDDEN
 
 _DURATION = re.compile(
     r"(Interval|Intv|Timeout|TTL|Time|Threshold|Window|Grace|Period|Deadline|Delay|Backoff|Stale|Wait(Bounds)?\.M..)$"
@@ -19,6 +20,8 @@ _BYTES = {"GiB": 1 << 30, "MiB": 1 << 20, "KiB": 1 << 10, "bytes": 1}
 
 def with_unit(section: str, key: str, value: Value) -> str:
     """Return a fact's value for a sentence. It is never rounded, so that different values read differently."""
+    if str(value).startswith(HIDDEN.rstrip(")")):
+        return re.sub(r"^\(hidden:\w+\)", HIDDEN, str(value))
     text, kind = in_words(value), kind_of(section)
     if not re.fullmatch(r"[1-9][0-9]*", text):
         return text

@@ -84,6 +84,11 @@ def without_echoes(differences: Sequence[Difference]) -> list[Difference]:
     return [found[at] for at in sorted(found)]
 
 
+def stands_for(one: Difference, subject: str) -> bool:
+    """Return whether a difference is that of a fact, or of the setting from which the fact follows."""
+    return subject == _subject(one) or bool(re.fullmatch(_echoes_of(one), subject))
+
+
 def _standing_for(cause: Difference, losses: Sequence[Difference]) -> list[Difference]:
     """Return the losses that are reported in place of their cause."""
     for kind in _KEEP_THEIR_IDS:

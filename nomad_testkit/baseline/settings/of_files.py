@@ -12,12 +12,14 @@ from nomad_testkit.baseline.settings.values import Fate, recorded, sentence
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.sources.directives import VARIABLE, assignments_of, variables_in
 from nomad_testkit.baseline.views.delta import Delta, items_of
-from nomad_testkit.baseline.views.settings import IN_EFFECT, SETTINGS, is_name, merged_values
+from nomad_testkit.baseline.views.settings import IN_EFFECT, MISPLACED, SETTINGS, is_name, merged_values
 from nomad_testkit.baseline.wording import checksum, safe_key
 from nomad_testkit.redaction import HIDDEN
 
 _BLOCKS = "blocks"
 """For each setting, a byte of checksum for each section or block of its file that has it."""
+_SECTIONS = "sections"
+"""Is there if the sections of systemd's files were read. Release 0.8 took a misplaced setting to be in effect."""
 _NUMBERS = re.compile(r"[\d ,:-]{1,60}")
 
 
@@ -42,7 +44,8 @@ def written_in(texts: Mapping[str, str], own: Mapping[str, str], general: Genera
             values[key] = value if values.get(key) in (None, "", value) else HIDDEN
             if one.block:
                 blocks[key] = sorted({*blocks.get(key, ()), checksum(general(one.block), 2)})
-    return {SETTINGS: values, DEFAULTS: defaults, _BLOCKS: blocks, UNITS: dict(_variables_of_units(texts))}
+    units = dict(_variables_of_units(texts))
+    return {SETTINGS: values, DEFAULTS: defaults, _BLOCKS: blocks, UNITS: units, _SECTIONS: {}}
 
 
 def _variables_of_units(texts: Mapping[str, str]) -> Iterator[tuple[str, Value]]:
@@ -76,7 +79,8 @@ class FileSettings:
         was, value = self._had.get(key), self._has.get(key)
         before, now = (states.get(key) for states in self._states)
         if before != now and now and (before or now != IN_EFFECT):
-            return Delta(key, before, now, before == IN_EFFECT, sentence=f"{title} is now {now}")
+            was_in_effect = before == IN_EFFECT and (now != MISPLACED or _SECTIONS in self._old.written)
+            return Delta(key, before, now, was_in_effect, sentence=f"{title} is now {now}")
         if was and not value and (successor := self._successor(key)):
             return Delta(key, was, None, sentence=f"{title} has moved to {successor}")
         if fate := self._fate(key):

@@ -9,7 +9,7 @@ from dataclasses import replace
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import AT_TIMES, DEFAULTS, EFFECT, LIMITS, UNIT, UNITS, VARIES, Group, Value, kind_of
 from nomad_testkit.baseline.settings.values import Fate, sentence
-from nomad_testkit.baseline.sources.directives import ENVIRONMENT_FILE, VARIABLE, property_of
+from nomad_testkit.baseline.sources.directives import ASSIGNED, ENVIRONMENT_FILE, OF_THE_PROCESS, VARIABLE, property_of
 from nomad_testkit.baseline.views.delta import items_of
 from nomad_testkit.redaction import HIDDEN
 
@@ -90,7 +90,8 @@ class _Unit:
                 entries = self._lost_entries(key) if isinstance(was, list) else [""]
                 items = [f"has lost {key} {entry}".strip() for entry in entries]
                 now = text if isinstance(was, list) else self._now.get(property_of(key))
-                yield replace(one, new=now, is_loss=True, items=items, sentence=sentence(title, was, now, fate))
+                told = sentence(title, entries, None, fate) if fate is Fate.IGNORED else sentence(title, was, now, fate)
+                yield replace(one, new=now, is_loss=True, items=items, sentence=told)
             elif was != text and (was or text) and VARIES not in (was, text) and not self._has_same_effect(key):
                 yield replace(one, sentence=sentence(title, was, text))
 
@@ -110,6 +111,8 @@ class _Unit:
         if isinstance(self._had[key], list):
             if not self._lost_entries(key):
                 return None
+            if len(items_of(text)) >= len(items_of(self._had[key])):
+                return Fate.IGNORED
             return Fate.FEWER if text else missing
         if self._has_same_effect(key) or not before:
             return None
@@ -122,11 +125,19 @@ class _Unit:
     def _lost_entries(self, key: str) -> list[str]:
         """List the entries of a list that are no longer in effect, unless as many have taken their place."""
         had, has = items_of(self._had[key]), items_of(self._has.get(key))
-        if len(has) >= len(had):
-            return []
         if key == ENVIRONMENT_FILE:
-            return [one.removeprefix(VARIABLE) for one in items_of(self._before.get(key)) if not self._now.get(one)]
+            return [one.removeprefix(VARIABLE) for one in self._lost_variables(has_same_files=set(had) <= set(has))]
         keys = _DEPENDENCIES if key in _DEPENDENCIES else {key}
         in_effect = [entry for one in keys for entry in items_of(self._now.get(property_of(one)))]
-        lost = Counter(had) - Counter(in_effect)
+        lost = list(Counter(had) - Counter(in_effect))
+        if len(has) >= len(had):
+            lost = [entry for entry in lost if entry in has and entry in items_of(self._before.get(key))]
         return [entry for entry in lost if _has_unit(self._new, entry) or not _has_unit(self._old, entry)]
+
+    def _lost_variables(self, *, has_same_files: bool) -> list[str]:
+        lost = [one for one in items_of(self._before.get(ENVIRONMENT_FILE)) if not self._now.get(one)]
+        if OF_THE_PROCESS in self._now:
+            running = items_of(self._now[OF_THE_PROCESS])
+            lost += [one for one in items_of(self._before.get(OF_THE_PROCESS)) if one not in (*running, *lost)]
+        # The comparison of the file reports a variable that is deleted from it.
+        return [one for one in lost if one in items_of(self._now.get(ASSIGNED)) or not has_same_files]

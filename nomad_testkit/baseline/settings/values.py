@@ -27,6 +27,7 @@ class Fate(Enum):
     OFF = "is now off"
     DEFAULT = "is back at its default"
     FEWER = "has lost entries"
+    IGNORED = "is written, but no longer has an effect"
 
 
 def is_empty(value: Value) -> bool:

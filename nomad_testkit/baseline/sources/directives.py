@@ -12,6 +12,7 @@ from nomad_testkit.baseline.record import DEFAULTS, EFFECT, UNIT, UNITS, Facts, 
 from nomad_testkit.baseline.settings.values import recorded
 from nomad_testkit.baseline.sources.agents import General
 from nomad_testkit.baseline.sources.host import Output
+from nomad_testkit.baseline.views.delta import items_of
 from nomad_testkit.baseline.wording import safe_key
 from nomad_testkit.ec2.machines.kernel.stock import is_stock_file
 from nomad_testkit.files.scripts import parse_properties
@@ -22,6 +23,8 @@ VARIABLE = "Environment="
 """Begins the key of each variable."""
 ENVIRONMENT_FILE = "EnvironmentFile"
 """Its effect is the list of the variables that the files set."""
+OF_THE_PROCESS, ASSIGNED = "its process has", "its files assign"
+"""Further effects: the variables of a unit's main process, and those that its files assign in any notation."""
 
 _NOT_THE_TEAMS = re.compile(
     r"^/run/|/snap[.-]|embedded-ec2|nomad-testkit|/(cgroup-v1-writable|ssh-host-keys|cloud-init-main|50-one-process)\."
@@ -43,7 +46,7 @@ _PROPERTIES = {
 }
 _NUMBERS = re.compile(r"(-?\d{1,20}|infinity)(:(\d{1,20}|infinity))?|yes|no")
 _SCHEDULE = re.compile(r"([\d*/:,.~ -]|Mon|Tue|Wed|Thu|Fri|Sat|Sun|UTC){1,60}")
-_OF_THE_PROCESS = {
+_OF_A_PROCESS = {
     "OOMScoreAdjust": r"OomScoreAdjust: (\S+)",
     "LimitNOFILE": r"Max open files +\w+ +(\w+)",
     "LimitNPROC": r"Max processes +\w+ +(\w+)",
@@ -85,18 +88,23 @@ class Directives:
         own = self._merged(path for path in paths if path.removeprefix("/usr") not in packaged)
         effect = {property_of(key): value for key, value in self._merged(paths).items()}
         effect |= self._reported(properties) | self._variables(paths, properties)
+        effect |= {key: [] for key in own if _is_ignored(key, properties)}
         self.context[f"{EFFECT} {name}"] = effect
         if not own:
             return
         self.written[f"{UNIT} {name}"] = own
-        # A list of dependencies also has those that other units add.
-        self.written[f"{EFFECT} {name}"] = {
-            key: effect.get(property_of(key)) for key in own if not _OF_WORDS.fullmatch(key)
-        }
+        stored = {key: effect.get(property_of(key)) for key in own}
+        for key in filter(_OF_WORDS.fullmatch, own):  # systemd also reports the entries that other units add
+            stored[key] = [entry for entry in items_of(own[key]) if entry in items_of(stored[key])]
+        if ENVIRONMENT_FILE in own and OF_THE_PROCESS in effect:
+            stored[OF_THE_PROCESS] = [
+                one for one in items_of(effect[ASSIGNED]) if one in items_of(effect[OF_THE_PROCESS])
+            ]
+        self.written[f"{EFFECT} {name}"] = stored
         if self._output["container"]:
             process = self._output.get(f"process {properties.get('MainPID')}", "")
-            for key in own.keys() & _OF_THE_PROCESS.keys():
-                found = re.search(_OF_THE_PROCESS[key], process)
+            for key in own.keys() & _OF_A_PROCESS.keys():
+                found = re.search(_OF_A_PROCESS[key], process)
                 if found and found[1].replace("unlimited", "infinity") != properties.get(key):
                     self.unapplied.add(key)
 
@@ -133,13 +141,33 @@ class Directives:
         return text if not text or _NUMBERS.fullmatch(text) else _safe(key, self._general(text))
 
     def _variables(self, paths: Iterable[str], properties: Mapping[str, str]) -> dict[str, Value]:
-        of_files: dict[str, Value] = {}
-        for pattern in self._assignments(paths).get(ENVIRONMENT_FILE, ()):
-            for heading, text in self._output.items():
-                if fnmatch(heading, f"environment {re.sub('%.', '*', pattern.lstrip('-'))}"):
-                    of_files |= variables_in(text)
+        patterns = self._assignments(paths).get(ENVIRONMENT_FILE, ())
+        of_files = self._in_files("environment", patterns)
         found = variables_in(properties.get("Environment", "")) | of_files
-        return {**found, ENVIRONMENT_FILE: sorted(key for key, value in of_files.items() if value)}
+        found[ENVIRONMENT_FILE] = sorted(key for key, value in of_files.items() if value)
+        found[ASSIGNED] = sorted(self._in_files("assigned", patterns))
+        if of_process := variables_in(self._output.get(f"variables {properties.get('MainPID')}", "")):
+            found[OF_THE_PROCESS] = sorted(of_process)
+        return found
+
+    def _in_files(self, kind: str, patterns: Iterable[str]) -> dict[str, Value]:
+        found: dict[str, Value] = {}
+        for pattern in patterns:
+            for heading, text in self._output.items():
+                if fnmatch(heading, f"{kind} {re.sub('%.', '*', pattern.lstrip('-'))}"):
+                    found |= variables_in(text)
+        return found
+
+
+def _is_ignored(key: str, properties: Mapping[str, str]) -> bool:
+    """Return whether systemd reports nothing of a directive with lines, as when that is in the wrong section."""
+    if key.startswith("Exec") and _OF_LINES.fullmatch(key):
+        return not properties.get(key)
+    if key == ENVIRONMENT_FILE:
+        return not (properties.get("EnvironmentFiles") or properties.get(key))
+    if re.fullmatch(r"On(\w+Sec|Calendar)", key):
+        return not properties.get("TimersCalendar" if key == "OnCalendar" else "TimersMonotonic")
+    return False
 
 
 def assignments_of(text: str) -> Iterator[tuple[str, str]]:

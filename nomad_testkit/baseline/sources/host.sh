@@ -77,7 +77,9 @@ all=$(systemctl show --all -- $(printf '%s\n\n%s\n' "none $packaged" "$shown" | 
       if (path ~ /^\/(etc|usr|lib|opt)\// && !(path in packaged)) wanted = 1
     }
     if (wanted && /LoadState=loaded/) print id
-  }') | grep -vE '^(Exec|SetCredential|StandardInputData|[A-Za-z]*Timestamp)')
+  }') | sed -E '
+  s/^(Exec(Start|Stop|Reload|Condition)[A-Za-z]*)=.+/\1=set/; t
+  /^(Exec|SetCredential|StandardInputData|[A-Za-z]*Timestamp)/d')
 section properties; printf '%s\n' "$all"
 section defaults; systemctl show --all no-such-unit.service no-such-unit.timer
 for file in $(printf '%s\n' "$all" | sed -nE 's/^(FragmentPath|DropInPaths)=//p'); do
@@ -86,6 +88,11 @@ done
 for file in $(printf '%s\n' "$all" | sed -nE 's/^EnvironmentFiles?=(\S+).*/\1/p'); do
   section "environment $file"
   [ ! -f "$file" ] || sed -nE "s/^\s*([A-Z_][A-Z0-9_]*|[a-z_]+)=[\"']*[^\"'= ].*/\1=set/p" "$file"
+  section "assigned $file"
+  [ ! -f "$file" ] || sed -nE "s/^\s*([a-z]+\s+)?([A-Z_][A-Z0-9_]*|[a-z_]+)\s*=[\"']*[^\"'= ].*/\2=set/p" "$file"
+done
+for pid in $(printf '%s\n' "$all" | sed -n 's/^MainPID=\([1-9]\)/\1/p'); do
+  section "variables $pid"; sed -znE 's/^([A-Za-z_][A-Za-z0-9_]*)=.+/\1=set/p' "/proc/$pid/environ" | tr '\0' '\n'
 done
 
 section masked

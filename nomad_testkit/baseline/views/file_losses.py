@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from nomad_testkit.baseline.record import Group
 from nomad_testkit.baseline.settings.of_files import FileSettings
@@ -30,6 +30,13 @@ def compare_files(section: str, old: Group, new: Group) -> Iterator[Delta]:
             yield _of_new_file(key, old, new)
         elif value is None:
             yield _of_missing_file(section, key, old, new)
+
+
+def changed_modes(old: Group, new: Group, told: Collection[str]) -> Iterator[Delta]:
+    """Yield each changed mode, but for the paths of which another difference has `told` that."""
+    for path, was, mode in unequal(old.written.get(MODES, {}), new.written.get(MODES, {})):
+        if str(was).isdigit() and str(mode).isdigit() and path not in told:
+            yield Delta(path, was, mode, sentence=f"{path}: mode {was} -> {mode}")
 
 
 def _of_missing_file(section: str, path: str, old: Group, new: Group) -> Delta:

@@ -28,7 +28,7 @@ from nomad_testkit.redaction import redact
 
 PROGRAMS, OTHER_FILES, WRITERS = "programs", "files", "writers"
 MODES = "modes"
-"""What is `written` has the mode of each file, only to describe a change of its writers."""
+"""What is `written` has the mode of each file and directory."""
 AVAILABLE, CALLED, BLANK = "available", "called", "blank"
 """The context of a group: the program of each name in PATH, those that the team's files call, and empty files."""
 
@@ -112,8 +112,7 @@ def files_of(output: Mapping[str, str], general: General) -> Group:
         path: text for path, text in _decoded(output.get("more texts", "")).items() if not _BY_EFFECT.fullmatch(path)
     }
     written = written_in(texts | more, with_settings | {path: named(path) for path in more}, general)
-    modes = {named(entry.path): f"{entry.mode:04o}" for entry in entries}
-    written[MODES] = {name: mode for name, mode in modes.items() if any(name in facts for facts in found.values())}
+    written[MODES] = {named(entry.path): f"{entry.mode:04o}" for entry in entries if entry.own_kind in "fd"}
     return Group(found, context={AVAILABLE: available, CALLED: called, BLANK: blank}, written=written)
 
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from nomad_testkit.baseline.wording import safe_key
 
 SETTINGS = "settings"
-IN_EFFECT = "in effect"
+IN_EFFECT, MISPLACED = "in effect", "outside of its section, where it has no effect"
 _ASSIGNMENT = r"(?:export +|-)?([A-Za-z][\w./-]*) *= *([^=].*)"
 
 
@@ -24,11 +24,12 @@ class _Family(NamedTuple):
     line: str = _ASSIGNMENT
     first_wins: bool = False
     shows_defaults: bool = False
+    has_sections: bool = False
 
 
 _FAMILIES = (
     _Family(r"/(?:etc|usr/lib)/(sysctl)(?:\.conf|\.d/[^/]+\.conf)"),
-    _Family(r"/(?:etc|usr/lib)/systemd/(\w+)\.conf(?:\.d/[^/]+\.conf)?", shows_defaults=True),
+    _Family(r"/(?:etc|usr/lib)/systemd/(\w+)\.conf(?:\.d/[^/]+\.conf)?", shows_defaults=True, has_sections=True),
     _Family(r"/etc/security/(limits)(?:\.conf|\.d/[^/]+\.conf)", r"(\S+ \S+ \w+) (\S+)"),
     _Family(r"/etc/ssh/(sshd)_config(?:\.d/[^/]+\.conf)?", r"(\w+)[ =]+(.*)", first_wins=True, shows_defaults=True),
 )
@@ -49,8 +50,9 @@ def is_merged(path: str) -> bool:
 
 def merged_settings(texts: Mapping[str, str], kernel: Mapping[str, str]) -> dict[str, str]:
     """Return the state of each setting that a file of a family in /etc has; `kernel` has the values in force."""
-    found = {}
+    found: dict[str, str] = {}
     for family in _FAMILIES:
+        found |= dict.fromkeys(_misplaced(family, texts) if family.has_sections else (), MISPLACED)
         for (program, name), values in _assignments(family, texts).items():
             own = [(path, value) for path, value in values if path.startswith("/etc/")]
             (winner, in_force), key = values[-1], f"{safe_key(name)} of {program}"
@@ -93,12 +95,33 @@ def _assignments(family: _Family, texts: Mapping[str, str]) -> dict[tuple[str, s
     paths.sort(key=lambda path: ".d/" in path)
     found: dict[tuple[str, str], list[tuple[str, str]]] = {}
     for path in paths:
-        for line in takewhile(lambda line: not line.startswith("Match "), lines_of(texts[path])):
+        for line in _lines_read(family, path, programs[path], texts):
             if match := re.fullmatch(family.line, line):
                 name = match[1].replace("/", ".")
                 for one in {name.replace(" - ", " soft "), name.replace(" - ", " hard ")}:  # a limit of both kinds
                     found.setdefault((programs[path], one), []).append((path, match[2]))
     return found
+
+
+def _lines_read(family: _Family, path: str, program: str, texts: Mapping[str, str]) -> list[str]:
+    """List the lines that apply everywhere. The main file of each of systemd's programs shows its sections."""
+    lines = list(takewhile(lambda line: not line.startswith("Match "), lines_of(texts[path])))
+    if not family.has_sections:
+        return lines
+    known = [line for line in lines_of(texts.get(f"/etc/systemd/{program}.conf", "")) if line.startswith("[")]
+    read, is_in_section = [], False
+    for line in lines:
+        if line.startswith("["):
+            is_in_section = line in known or not known
+        elif is_in_section:
+            read.append(line)
+    return read
+
+
+def _misplaced(family: _Family, texts: Mapping[str, str]) -> list[str]:
+    written = _assignments(family._replace(has_sections=False), texts)
+    ignored = written.keys() - _assignments(family, texts).keys()
+    return [f"{safe_key(name)} of {program}" for program, name in ignored]
 
 
 def setting_names(text: str) -> set[str]:

@@ -105,6 +105,11 @@ ALWAYS, SECRET, HOURLY = unit("Restart=always"), unit("Environment=DB=swordfish"
 OF_A_FILE = unit("EnvironmentFile=-/e", more={"environment /e": "DB=set"})
 
 
+def running_with(variables: str) -> HostFacts:
+    more = {"assigned /e": "DB=set", "variables 7": variables}
+    return unit("EnvironmentFile=/e", "EnvironmentFiles=/e\nMainPID=7", more=more)
+
+
 @pytest.mark.parametrize(
     ("old", "new", "lost"),
     [
@@ -122,6 +127,9 @@ OF_A_FILE = unit("EnvironmentFile=-/e", more={"environment /e": "DB=set"})
         (HOURLY, unit(""), "OnUnitActiveSec of a.service is no longer set (was 1h)"),
         (HOURLY, unit("OnCalendar=daily", ""), ""),
         (unit("After=a.target b.target"), unit("After=a.target"), "has lost entries"),
+        (unit("After=a.target"), unit("After=a.target", "After=b.target"), "After of a.service is written, but no"),
+        (unit("ExecStop=/bin/a"), unit("ExecStop=/bin/a", ""), "ExecStop of a.service is written, but no longer"),
+        (running_with("DB=set"), running_with("PATH=set"), "EnvironmentFile of a.service is written, but no longer"),
         (unit("After=basic.target"), unit("", "After=basic.target"), ""),
         (unit("Wants=a.target"), unit("Requires=a.target"), ""),
         (unit("ExecStop=/bin/a \\\n swordfish"), unit(""), "ExecStop"),

@@ -19,7 +19,8 @@ TOOL, SCRIPT = "/usr/local/bin/tool", "#!/bin/sh\necho a\necho b\n"
 SYSCTL, UNIT, DOCKER = "/etc/sysctl.d/90-a.conf", "/etc/systemd/system/a.service", "/etc/docker/daemon.json"
 ENV, YAML, INI, ROTATE = "/etc/default/nomad", "/etc/a/a.yml", "/etc/a.ini", "/etc/logrotate.d/a"
 LOGS = "/var/log/a {\n daily\n copytruncate\n postrotate\n  pkill a\n endscript\n}"
-JOURNAL, DROP_IN = {"/etc/systemd/journald.conf": "#Storage=auto"}, "/etc/systemd/journald.conf.d/a.conf"
+JOURNAL = {"/etc/systemd/journald.conf": "[Journal]\n#Storage=auto"}
+DROP_IN, PERSISTENT = "/etc/systemd/journald.conf.d/a.conf", "[Journal]\nStorage=persistent"
 
 
 def host(files: Any, packaged: str = "", kernel: str = "") -> Record:
@@ -73,14 +74,20 @@ def host(files: Any, packaged: str = "", kernel: str = "") -> Record:
         ({ROTATE: LOGS}, host({ROTATE: (LOGS, 664)}), "group-writable (0644 -> 0664), so logrotate ignores it"),
         ({SYSCTL: "vm.swappiness = 60"}, host({}), ""),
         ({SYSCTL: "vm.swappiness = 1"}, host({SYSCTL: "vm.swappiness = 60"}), "back at its default: 1 -> 60"),
-        ({**JOURNAL, DROP_IN: "Storage=auto"}, host(JOURNAL), ""),
-        ({**JOURNAL, DROP_IN: "Storage=persistent"}, host(JOURNAL), "Storage of journald"),
+        ({**JOURNAL, DROP_IN: "[Journal]\nStorage=auto"}, host(JOURNAL), ""),
+        ({**JOURNAL, DROP_IN: PERSISTENT}, host(JOURNAL), "Storage of journald"),
+        ({**JOURNAL, DROP_IN: PERSISTENT}, host({**JOURNAL, DROP_IN: "Storage=persistent"}), "Storage of journald"),
         ({"/usr/local/sbin/lsmod": "#!/bin/sh\n# Of the embedded EC2"}, host({}), ""),
     ],
 )
 def test_files(old: Any, new: Record, lost: str) -> None:
     found = list(map(str, compare(host(old), new).losses))
     assert (len(found), lost in "".join(found)) == (bool(lost), True), found
+
+
+def test_any_changed_mode_is_listed() -> None:
+    found = compare(host({ENV: "A=b"}), host({ENV: ("A=b", 600)}))
+    assert [(one.key, one.old, one.new, one.is_loss) for one in found.differences] == [(ENV, "0644", "0600", False)]
 
 
 def test_no_value_is_recorded() -> None:
