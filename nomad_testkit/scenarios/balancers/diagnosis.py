@@ -24,6 +24,8 @@ class Kind(IntEnum):
     DEFECT = 4
     RISING = 5
     """The health check passes on the host, and the balancer does not agree yet."""
+    OTHER_STATUS = 6
+    """A request gets through, with another status than on the last good night."""
 
 
 @dataclass(frozen=True)

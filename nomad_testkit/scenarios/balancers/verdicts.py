@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field
+from http import HTTPStatus
 
 from nomad_testkit.checks.retries import settled
 from nomad_testkit.cluster.cluster import Cluster
@@ -75,6 +76,11 @@ class Trial:
     def _name(self) -> str:
         return f"the listener {self.route} of {self.balancer.name}"
 
+    @property
+    def _time_to_rise(self) -> float:
+        """The seconds within which a host that passes the health check has to be in service."""
+        return PATIENCE if self.is_embedded or self.route.pool is None else PATIENCE + self.route.pool.check.seconds
+
     def run(self, look: Callable[[Route], Observation]) -> list[Result]:
         """Look until the route works, or its obstacle has lasted. Return its failures."""
         if self.route.protocol in ("UDP", "GENEVE") or not self.balancer.nodes:
@@ -85,11 +91,11 @@ class Trial:
         def probe() -> tuple[Observation, Obstacle | None] | Pending:
             waited = time.monotonic() - started
             seen = look(self.route)
-            obstacle = diagnose(self.balancer, self.route, seen, self.services.ports)
+            obstacle = diagnose(self.balancer, self.route, seen, self.services.ports) or self._other_status(seen)
             return Pending(obstacle.cause) if obstacle and waited < self.patience(obstacle) else (seen, obstacle)
 
         try:
-            last = settled(probe)
+            last = settled(probe, within=self._time_to_rise + 2 * PATIENCE)
         except AWS_ERRORS as error:
             self._report(self._name, why_not=_unreadable(error))
             return []
@@ -103,8 +109,7 @@ class Trial:
         if self._jobs_down(obstacle):
             return 0.0
         if obstacle.kind == Kind.RISING:
-            assert self.route.pool is not None
-            return PATIENCE if self.is_embedded or self.route.pool.check.seconds <= PATIENCE else 0.0
+            return self._time_to_rise
         if self._is_certain(obstacle):
             return GRACE
         if self._has_passed(self._name):
@@ -113,10 +118,9 @@ class Trial:
 
     def conclude(self, seen: Observation, obstacle: Obstacle | None) -> list[Result]:
         """Report the last look, and return the failures."""
+        obstacle = obstacle or self._other_status(seen)
         if obstacle is None:
-            return self._works(seen, "needs a caller that the balancer admits, and a rule by host or path")
-        if obstacle.kind == Kind.RISING and not self.is_embedded:
-            return self._works(seen, "needs a host in service: the health check passes on the hosts, but AWS is slower")
+            return self._works(seen)
         if down := self._jobs_down(obstacle):
             jobs = tuple(id_of(JOB, job) for job in down)
             why = f"needs the job {' or '.join(down)}"
@@ -128,15 +132,18 @@ class Trial:
         self._report(self._name, why_not=f"cannot be used here: {obstacle.cause}")
         return []
 
-    def _works(self, seen: Observation, why_no_request: str) -> list[Result]:
+    def _works(self, seen: Observation) -> list[Result]:
         healthy = sum(one.is_healthy for one in seen.members)
         shown = [f"{healthy} of {len(seen.members)} targets in service"] if self.route.pool else []
         if seen.through is None:
-            self._report(f"a request through {self._name}", why_not=why_no_request)
+            why_not = "needs a caller that the balancer admits, and a rule by host or path"
+            self._report(f"a request through {self._name}", why_not=why_not)
         else:
             shown.append(f"a request gets {seen.through.status}" if seen.through.status else "it accepts a connection")
         if shown:
             self._report(self._name, "; ".join(shown))
+        if seen.through and seen.through.status:
+            self._report(self._with_status(seen.through.status), "later nights expect the same")
         zones = f"the zones of {self._name}"
         if seen.members and all(one.is_in_zone for one in seen.members):
             self._report(zones, "every target is in one of them")
@@ -144,10 +151,27 @@ class Trial:
             return [self._failure(Obstacle(Kind.DEFECT, OUT_OF_ZONE, "so they get no requests"))]
         return []
 
+    def _with_status(self, status: int) -> str:
+        return f"the status {status} of {self._name}"
+
+    def _other_status(self, seen: Observation) -> Obstacle | None:
+        """Return an obstacle if a request gets another status than on the last good night, and no better one."""
+        if seen.through is None or not (status := seen.through.status) or self._has_passed(self._with_status(status)):
+            return None
+        known = range(HTTPStatus.OK, HTTPStatus.INTERNAL_SERVER_ERROR)
+        earlier = next((one for one in known if self._has_passed(self._with_status(one))), None)
+        if earlier is None or status < HTTPStatus.BAD_REQUEST <= earlier:
+            return None
+        kind = Kind.SERVER_ERROR if status >= HTTPStatus.INTERNAL_SERVER_ERROR else Kind.OTHER_STATUS
+        host = f"while the host itself responds with {seen.direct.status}" if seen.direct else "from the balancer"
+        return Obstacle(kind, f"a request gets {status} instead of {earlier}", host)
+
     def _is_certain(self, obstacle: Obstacle) -> bool:
         if obstacle.kind == Kind.WRONG_STATUS:
             return self.services.are_all_judged
-        return obstacle.kind in (Kind.DEFECT, Kind.RISING)
+        if obstacle.kind == Kind.RISING:  # AWS may take minutes more to register a target
+            return self.is_embedded
+        return obstacle.kind in (Kind.DEFECT, Kind.OTHER_STATUS)
 
     def _has_passed(self, name: str) -> bool:
         return id_of(CHECK, _subject(name)) in self.passed

@@ -80,7 +80,6 @@ def test_a_broken_route_fails_with_its_cause(seen: Observation, cause: str, is_c
     [
         pytest.param(replace(GOOD, members=[UP]), ROUTE, id="fewer hosts"),
         pytest.param(replace(GOOD, through=None), ROUTE, id="only the office is admitted"),
-        pytest.param(replace(GOOD, direct=Response(500), through=Response(500)), ROUTE, id="the job's own error"),
         pytest.param(Observation([IDLE]), replace(ROUTE, port=81), id="a new listener without a job"),
     ],
 )
@@ -106,7 +105,34 @@ def test_a_failed_job_is_the_one_failure(seen: Observation, jobs: dict[str, Any]
     assert {one.subject for one in night(seen, night(GOOD), **jobs).failures} == subjects
 
 
-def test_neither_a_slow_check_on_aws_nor_an_absent_service_is_awaited() -> None:
+def answering(status: int) -> Observation:
+    return replace(GOOD, direct=Response(status), through=Response(status))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "cause"),
+    [
+        (200, 404, "a request gets 404 instead of 200"),
+        (200, 500, "a request gets 500 instead of 200"),
+        (301, 200, "a request gets 200 instead of 301"),
+        (404, 404, ""),
+        (404, 200, ""),
+        (500, 500, ""),
+    ],
+)
+def test_a_route_keeps_its_status(old: int, new: int, cause: str) -> None:
+    failures = night(answering(new), night(answering(old))).failures
+    assert [one.cause.partition(",")[0] for one in failures] == ([cause] if cause else [])
+
+
+def test_on_aws_a_host_is_awaited_for_as_long_as_its_check_takes() -> None:
     trial = verdicts.Trial("nt-1", Balancer("a", CLASSIC, [ROUTE]), ROUTE, Services(), (), is_embedded=False)
-    assert [trial.patience(Obstacle(kind, "")) for kind in (Kind.RISING, Kind.ABSENT)] == [0, 0]
-    assert night(down(check=Response(200)), night(GOOD), embedded=False).passed
+    assert [trial.patience(Obstacle(kind, "")) for kind in (Kind.RISING, Kind.ABSENT)] == [300 + verdicts.PATIENCE, 0]
+
+
+def test_no_target_in_service_never_counts_as_working() -> None:
+    none = down(check=Response(200))
+    assert not night(none, night(GOOD), embedded=False).passed
+    first = night(none, embedded=False)
+    assert first.passed
+    assert not [one for one in first.remembered if one.outcome == PASSED and "listener" in one.subject]
