@@ -252,7 +252,7 @@ def wait_until(
         if elapsed - reminded >= REMINDER_SECONDS:
             reminded = elapsed
             limit = f", at most {deadline.remaining():.0f} s more" if deadline.at != math.inf else ""
-            logger.info("waiting for %s%s%s: %s", what, place, limit, last)
+            logger.info("waiting for %s%s%s: %s", what, place, limit, last, extra={"waited": elapsed})
         sleep(min(interval, deadline.remaining()))
         interval = max(interval, min(interval * 1.5, longest))
 

@@ -6,6 +6,7 @@ import logging
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -90,6 +91,17 @@ def group_activities(client: Callable[[str], Any], run_id: str) -> Iterator[tupl
         name = group["AutoScalingGroupName"]
         for activity in autoscaling.describe_scaling_activities(AutoScalingGroupName=name)["Activities"]:
             yield group_of(group) or name, activity
+
+
+def why_terminated(client: Callable[[str], Any], run_id: str, instance_id: str) -> str:
+    """Return the reason for which an auto scaling group has terminated an instance; empty if none is known to have."""
+    from nomad_testkit.targets.aws.errors import AWS_ERRORS
+
+    with suppress(*AWS_ERRORS):
+        for _, activity in group_activities(client, run_id):
+            if activity.get("Description") == f"Terminating EC2 instance: {instance_id}":
+                return re.sub(r"At \S+Z ", "", str(activity["Cause"])).removesuffix(".")
+    return ""
 
 
 class LaunchFailures:

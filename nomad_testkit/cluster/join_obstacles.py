@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from typing import Any
 
 from nomad_testkit.cluster.agent_logs import last_messages
 from nomad_testkit.cluster.check import Verdict
@@ -15,7 +16,7 @@ from nomad_testkit.cluster.host_watch import USER_DATA_UNIT
 from nomad_testkit.cluster.missing_rules import CONSUL_SERF, missing_rules, unused_ports
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.cluster.stuck_hosts import forbidden
-from nomad_testkit.errors import Cause, HostError, stable
+from nomad_testkit.errors import AgentApiError, Cause, HostError, NeedsAccess, stable
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Broken, Clock, Pending
 
@@ -34,6 +35,7 @@ class JoinObstacles:
         self._cluster, self._what, self._clock = cluster, what, clock
         self._looked = self._since = clock()
         self._state: tuple[str, list[str]] = ("", [])
+        self._lost: list[str] = []
 
     def applied_to(self, verdict: Verdict, hosts: Sequence[Host]) -> Verdict:
         """Turn Pending into Broken once it has not changed for LASTING_SECONDS, with an obstacle for these hosts."""
@@ -42,6 +44,11 @@ class JoinObstacles:
             return verdict
         self._looked = now
         found = obstacles(self._cluster, hosts) if hosts else []
+        lost = [why for host in hosts if (why := _knows_no_server(host))]
+        # At two looks, since the user data may restart the agent.
+        if lost and lost == self._lost:
+            return Broken(f"{lost[0]}; {verdict.seen}", verdict.causes or Cause("timeout", stable(self._what)))
+        self._lost = lost
         if (verdict.seen, found) != self._state:
             self._state, self._since = (verdict.seen, found), now
         if not found or now - self._since < LASTING_SECONDS:
@@ -57,6 +64,29 @@ def obstacles(cluster: Cluster, hosts: Sequence[Host]) -> list[str]:
         if found and all(host.unit_state(USER_DATA_UNIT).active == "active" for host in cluster.hosts):
             return sorted(set(found))
     return []
+
+
+def _knows_no_server(host: Host) -> str:
+    """Describe a Nomad client that has no way to find a server, by the configuration that it reports."""
+    with suppress(HostError, AgentApiError, NeedsAccess, KeyError):
+        if "consul" in host.survey() or host.unit_state(USER_DATA_UNIT).active != "active":
+            return ""
+        with closing(host.connect_through_shell("nomad")) as client:
+            config = client.agent()["config"]
+        if has_no_way_to_servers(config):
+            why = "it has no `servers`, no `server_join` within `client`, and no Consul"
+            return f"the Nomad client on {host.instance_id} knows no server: {why}"
+    return ""
+
+
+def has_no_way_to_servers(config: Mapping[str, Any]) -> bool:
+    """Return whether the configuration that Nomad reports has no servers for a client, and only a local Consul."""
+    client, join = config["Client"], config["Client"].get("ServerJoin") or {}
+    if not client["Enabled"] or config["Server"]["Enabled"]:
+        return False
+    consuls = config.get("Consuls") or [config.get("Consul") or {}]
+    is_remote = any(not re.search(r"^(\w+://)?(127\.0\.0\.1|localhost):", one.get("Addr", "")) for one in consuls)
+    return not (client.get("Servers") or join.get("RetryJoin") or join.get("StartJoin") or is_remote)
 
 
 def _closed_ports(cluster: Cluster) -> list[str]:

@@ -72,6 +72,15 @@ def stuck_hosts(hosts: Sequence[tuple[str, Host]], target: Target) -> str:
     return "\n".join(["", *parts]) if parts else ""
 
 
+def own_error(hosts: Sequence[tuple[str, Host]]) -> str:
+    """Quote the likeliest error in the agents' logs of the first named host; empty without one. Never raise."""
+    for name, host in hosts[:1]:
+        for agent in reversed(AGENTS):
+            if errors := errors_in(last_messages(host, agent), _WIDTH):
+                return f"{agent} on {name} logs: {errors[0]}"
+    return ""
+
+
 def _lines(host: Host, target: Target) -> list[str]:
     try:
         if host.ssh.refused:

@@ -15,12 +15,12 @@ from nomad_testkit.checks.per_agent import all_of, servers_of
 from nomad_testkit.cluster.arrivals import UserDataGrace
 from nomad_testkit.cluster.check import Verdict, brief, explained
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.groups import LaunchFailures, group_names, named, with_names
+from nomad_testkit.cluster.groups import LaunchFailures, group_names, named, why_terminated, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import HostWatch
 from nomad_testkit.cluster.join_obstacles import JoinObstacles
 from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_nomad
-from nomad_testkit.cluster.stuck_hosts import stuck_hosts
+from nomad_testkit.cluster.stuck_hosts import own_error, stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.strangers import strangers, withdraw
@@ -218,6 +218,8 @@ class Readiness:
             explained_error = type(error)(with_names(f"{error}{explain()}{stuck}", names))
             explained_error.causes = named(error.causes, names)
             explained_error.cause = with_names(brief(error.cause), names)
+            if _has_timed_out(error) and (words := own_error(self._late_ones(names))):
+                explained_error.cause += f"; {words}"
             raise explained_error from None
         self.timings[name] = self.boot.ended(name)
         return value
@@ -249,6 +251,9 @@ class Readiness:
     def _names(self) -> dict[str, str]:
         return group_names([(row.host.instance_id, row.host.group) for row in self.boot.view().rows])
 
+    def _late_ones(self, names: Mapping[str, str]) -> list[tuple[str, Host]]:
+        return [(names.get(host.instance_id, host.instance.group), host) for host in self._late(self._up)]
+
     def _stuck(self, names: Mapping[str, str]) -> list[tuple[str, Host]]:
         """List the hosts that are not ready, with their names; all hosts if every one is ready."""
         waiting = self._late(self._hosts) or self._hosts
@@ -266,16 +271,24 @@ class Readiness:
         if not ended:
             return None
         causes = tuple(Cause("host-ended", host=instance.instance_id) for instance in ended)
-        return Broken("; ".join(_describe_end(self.target, instance) for instance in ended), causes)
+        reasons, consoles = zip(*(_describe_end(self.target, self.run_id, one) for one in ended), strict=True)
+        return Broken("\n".join(["; ".join(reasons), *filter(None, consoles)]), causes)
 
 
-def _describe_end(target: Target, instance: Instance) -> str:
+def _has_timed_out(error: WaitTimeout | BrokenError) -> bool:
+    """Return whether an error only says what is missing, and not why."""
+    return isinstance(error, WaitTimeout) or any(cause.kind == "timeout" for cause in error.causes)
+
+
+def _describe_end(target: Target, run_id: str, instance: Instance) -> tuple[str, str]:
+    """Return why an instance has ended, and the end of its console."""
     try:
         described = find_instances(target.client("ec2"), ids=[instance.instance_id])[instance.instance_id]
     except (*AWS_ERRORS, KeyError):  # AWS forgets terminated instances
         described = {}
     reason = (
-        described.get("StateReason", {}).get("Message")
+        why_terminated(target.client, run_id, instance.instance_id)  # to EC2, a group is just another user
+        or described.get("StateReason", {}).get("Message")
         or described.get("StateTransitionReason")
         or "AWS gave no reason"
     )
@@ -284,4 +297,4 @@ def _describe_end(target: Target, instance: Instance) -> str:
         console = target.console(instance)[-1500:].strip()
     except AWS_ERRORS:
         console = ""
-    return f"{said}; its console ends with:\n{console}\n" if console else said
+    return said, console and f"the console of {instance.instance_id} ends with:\n{console}\n"

@@ -39,6 +39,7 @@ PARTS = (
     "nomad_testkit.plugin.baseline_hooks",
     "nomad_testkit.plugin.audit_hooks",
     "nomad_testkit.plugin.ci_hooks",
+    "nomad_testkit.plugin.long_waits",
     "nomad_testkit.plugin.evidence_hooks",
     "nomad_testkit.plugin.hidden_values",
     "nomad_testkit.plugin.moved_tests",

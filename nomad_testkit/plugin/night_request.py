@@ -52,6 +52,8 @@ class SessionRequest:
     spent: Sequence[str] | None = None
     """The receipts of the accepted destructions that the start has had; None for those in the baseline's file."""
     trial: TrialRequest | None = None
+    long_waits: str | None = None
+    """The file that gets a line for each long wait, while it lasts."""
 
     def option(self, file: Path) -> str:
         """Write the request to a file, and return the option that names it."""

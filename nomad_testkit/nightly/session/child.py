@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import IO
 
-from nomad_testkit.files.orphans import terminated_if_orphaned
+from nomad_testkit.files.orphans import lifelines, terminated_if_orphaned
 from nomad_testkit.interrupts import deferred, interruptible_children
 
 Reader = Callable[[bytes], int]
@@ -89,7 +89,7 @@ def run_child(
             stdout=log or (_STDERR if quiet else None),
             stderr=log,
             start_new_session=True,  # so that Ctrl-C reaches it once, from here
-            pass_fds=[*inherited, *(one.file.fileno() for one in follow)],
+            pass_fds=[*inherited, *lifelines(), *(one.file.fileno() for one in follow)],
         ) as process,
         terminated_if_orphaned(process.pid),
     ):

@@ -16,7 +16,7 @@ from nomad_testkit.files.orphans import removed_if_orphaned
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.project import SUITE
 from nomad_testkit.nightly.request import LOG
-from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
+from nomad_testkit.nightly.session.child import Followed, followed, run_child, whole_lines
 from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport, TestRecord
@@ -54,6 +54,8 @@ class Watch:
     """Gets pytest's output, which otherwise has the terminal."""
     test: Callable[[TestRecord], None] = lambda test: None
     """Gets a test after each of its phases."""
+    wait: Progress = lambda line: None
+    """Gets a line for a long wait, while it lasts."""
 
 
 def run_session(
@@ -64,7 +66,6 @@ def run_session(
     log: IO[bytes] | None = None,
     seconds: float | None = None,
     may_kill: bool = False,
-    inherited: Sequence[int] = (),
     watch: Watch | None = None,
 ) -> Tested:
     """Run pytest on the bundled suites; the other arguments are those of `run_child`."""
@@ -75,16 +76,18 @@ def run_session(
         removed_if_orphaned(scratch),
         followed(whole_lines(watch.output or print)) as output,
         followed(replies.read) as channel,  # it has no name, so only the session can write it
+        (scratch / "waits").open("w+b") as waits,
     ):
-        request = replace(request or SessionRequest(), reply_to=channel.file.fileno(), is_live=True)
+        request = replace(
+            request or SessionRequest(), reply_to=channel.file.fileno(), is_live=True, long_waits=waits.name
+        )
         ended = run_child(
             [sys.executable, "-m", "pytest", "--pyargs", SUITE, request.option(scratch / "request.json"), *options],
             quiet=quiet,
             log=output.file if watch.output else log,
-            follow=[output, channel],
+            follow=[output, channel, Followed(waits, whole_lines(watch.wait))],
             seconds=seconds,
             may_kill=may_kill,
-            inherited=inherited,
         )
         channel.read_on()
     return Tested(ended.status, replies.report, ended.interrupted, ended.timed_out)

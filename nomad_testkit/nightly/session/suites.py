@@ -76,7 +76,7 @@ def session_request(example: ExampleRun) -> SessionRequest:
 
 def watch_of(project: Project, screen: Screen) -> Watch:
     """Return what logs a session's output."""
-    return Watch(None if project.needs_terminal else screen.output)
+    return Watch(None if project.needs_terminal else screen.output, wait=screen.waiting)
 
 
 def plan_options(plan: Plan) -> list[str]:

@@ -12,7 +12,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import Cause
 from nomad_testkit.faults.scaling import LAUNCH_SECONDS, members, scaling_group
 from nomad_testkit.operations.joining import Joining, seconds_to_boot
-from nomad_testkit.targets.base import as_target
+from nomad_testkit.targets.base import as_target, group_of
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
 
@@ -25,7 +25,7 @@ class _Launches:
         self._known = known
         self._count = count
         self._joining = joining
-        (self.name,) = {host.instance.group for host in cluster.hosts if host.instance_id in known}
+        self.name = group_of(scaling_group(cluster, group)) or group
         """The example's name of the group."""
         self._retries = Deadline.after(LAUNCH_SECONDS)  # AWS repeats a failed launch, such as in another zone
         self._failures = LaunchFailures(as_target(cluster.target).client, cluster.run_id, self._retries.clock)

@@ -29,10 +29,14 @@ def ending(
     embedded: bool = True,
     seen: str = "a client is missing",
     looks: int = 5,
+    config: dict[str, Any] | None = None,
 ) -> Broken | None:
     monkeypatch.setattr(join_obstacles, "missing_rules", lambda *_, **__: rules)
     monkeypatch.setattr(join_obstacles, "last_messages", lambda *_: list(map(parse, log)))
     host, clock = Mock(known_agents={}, unit_state=lambda _: Mock(active=user_data)), Clock()
+    host.instance_id = "i-1"
+    host.survey.return_value = {"nomad": {}} if config else {"consul": {}}
+    host.connect_through_shell.return_value.agent.return_value = {"config": config}
     cluster = Mock(hosts=[host], agents=["nomad"], nomad_servers=[host], has=lambda _: embedded)
     watch = JoinObstacles(cluster, "clients ready", clock)
     for look in range(looks):
@@ -70,3 +74,21 @@ def test_a_lasting_obstacle_ends_the_wait_with_the_causes_of_a_time_out(
 )
 def test_the_wait_goes_on_in_doubt(monkeypatch: pytest.MonkeyPatch, case: dict[str, Any]) -> None:
     assert ending(monkeypatch, **case) is None
+
+
+def client(consul: str = "127.0.0.1:8500", **settings: Any) -> dict[str, Any]:
+    return {"Client": {"Enabled": True, **settings}, "Server": {"Enabled": False}, "Consuls": [{"Addr": consul}]}
+
+
+def test_a_client_that_knows_no_server_ends_the_wait_at_the_second_look(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert ending(monkeypatch, config=client(), looks=1) is None
+    broken = ending(monkeypatch, config=client(), looks=2)
+    assert broken is not None
+    assert broken.reason.startswith("the Nomad client on i-1 knows no server")
+
+
+@pytest.mark.parametrize(
+    "config", [client(Servers=["a:4647"]), client(ServerJoin={"RetryJoin": ["a"]}), client("consul.internal:8500")]
+)
+def test_a_client_with_a_way_to_servers_is_awaited(monkeypatch: pytest.MonkeyPatch, config: dict[str, Any]) -> None:
+    assert ending(monkeypatch, config=config) is None

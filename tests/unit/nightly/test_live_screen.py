@@ -66,6 +66,27 @@ def test_a_reviews_session_leaves_the_ami_alone_and_expects_the_bases_failure(py
     assert (report.outcome, report.count("xfailed"), left_suites(report)) == ("passed", 1, ["ami"])
 
 
+WAITS = """
+import os
+from nomad_testkit import wait
+from nomad_testkit.plugin import long_waits
+def test_waits():
+    wait.REMINDER_SECONDS = long_waits.LONG_SECONDS = 0
+    probe = lambda: wait.Ok(None) if os.path.exists("shown") else wait.Pending("a-0 is missing")
+    wait.wait_until("clients ready", probe, deadline=wait.Deadline.after(60))
+"""
+
+
+def test_a_long_wait_is_shown_while_it_lasts(pytester):
+    def terminal(line):
+        if "waiting   for clients ready" in line and "a-0 is missing" in line:
+            Path("shown").touch()
+
+    pytester.makepyfile(test_ours=WAITS)
+    watch = Watch(lambda line: None, wait=Screen(terminal, verbose=False).waiting)
+    assert run_session([*OPTIONS, "-m", "nomad_tests"], watch=watch).status == 0
+
+
 def test_the_plans_failure_comes_first():
     lines: list[str] = []
     live = LiveTests(Screen(lines.append, verbose=False), [], awaits_plan=True)
