@@ -27,6 +27,6 @@ class ChangedFact:
     sentence: str = field(default="", compare=False)
     """What has happened, without the place, if its key and values do not tell that well. No acceptance matches it."""
     parts: Sequence[str] = field(default=(), compare=False)
-    """Of a file in an AMI: its changed attributes, and its lines after ``-`` or ``+``."""
+    """Of a file or a text: its changed attributes, and its lines after ``-`` or ``+``."""
     package: str = field(default="", compare=False)
     """The package, or the upgraded agent, with which it has come or gone."""

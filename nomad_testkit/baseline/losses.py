@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
+from nomad_testkit.baseline.changed_fact import ChangedFact
 from nomad_testkit.baseline.record import (
     CANNOT_RUN,
     CONFIG,
@@ -26,9 +27,15 @@ from nomad_testkit.baseline.record import (
 from nomad_testkit.baseline.settings.defaults import SYSCTL, is_default
 from nomad_testkit.baseline.sources.findings import is_clearly_worse
 from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED, UNLIMITED
+from nomad_testkit.redaction.words import words
 
 _NOTHING: tuple[Value, ...] = (None, "", [], False, "false", "0s", "null", "None", "default", "dc1", "global")
 """Also what jq and the AWS CLI print for a missing value, and the agents' names for an unset pool or place."""
+_DECLARED = words(
+    "config unit units limits firewall routes hosts programs files settings role ingress egress instance volumes "
+    "scaling balancers resource outputs interface"
+)
+"""The kinds of facts that follow from what a team has written. The others show whether something works."""
 
 
 def is_set(value: Value) -> bool:
@@ -71,6 +78,12 @@ def is_loss(section: str, key: str, old: Value, new: Value) -> bool:
         return set(new) < set(old)
     # The numbers of a process are its resource limits.
     return kind in (LIMITS, TASK) and _is_much_lower(_number(old), _number(new))
+
+
+def is_removal(loss: ChangedFact) -> bool:
+    """Return whether a loss is less of what a team declares, and neither a malfunction nor an exposure."""
+    is_exposure = loss.old in (None, False) or any(item.startswith("is new") for item in loss.items)
+    return kind_of(loss.section) in _DECLARED and not is_exposure
 
 
 def _number(value: Value) -> Value:

@@ -6,7 +6,6 @@ import re
 from collections.abc import Sequence
 
 from nomad_testkit.baseline.changed_fact import ChangedFact
-from nomad_testkit.baseline.edits import Edit, edits_between
 from nomad_testkit.baseline.record import CONFIGURATION, FINDINGS, JOB_SPECS, SUITES, THE_AMI, kind_of
 from nomad_testkit.baseline.sources.findings import rule_of
 from nomad_testkit.baseline.units import with_unit
@@ -64,60 +63,53 @@ _SUBJECTS = {
     r"interface of (.+): (.+)": "{1} of {0}",
     r"packages: (.+)": "package {0}",
     r"versions: provider \S+/(\S+)": "provider {0}",
-    r"(?:units|host|timers|versions|programs|settings|writers|role|(?:image )?files[\w ]*): (.+)": "{0}",
+    r"(?:units|host|timers|versions|programs|settings|writers|role|source|(?:image )?files[\w ]*): (.+)": "{0}",
 }
 """By its section and key, what a sentence calls any other fact."""
-_NAMED_AFTER_OWNER = re.compile(r"[\w-]*<time of (?P<owner>[^<>]+)>")
-"""A name that Terraform has made from a prefix."""
+_CHECKSUM = re.compile(r" \(checksum \w+\)")
 
 
 def sentence_of(one: ChangedFact) -> str:
-    """Tell what has happened, without the place."""
+    """Tell what has happened in one line, without the place."""
+    is_whole_file = one.parts and not one.sentence and None in (one.old, one.new)  # its content is too long for that
+    if not (lines := diff_lines(one)) or is_whole_file:
+        return heading_of(one)
+    return f"{heading_of(one)}: {'; '.join(map(_within_a_line, lines))}"
+
+
+def heading_of(one: ChangedFact) -> str:
+    """Tell what has happened, without its `diff_lines`."""
     if one.sentence:
-        where = " at the load balancer" if one.section.endswith(" of balancers") else ""
-        return _NAMED_AFTER_OWNER.sub(r"<\g<owner>>", one.sentence) + where
+        return one.sentence + (" at the load balancer" if one.section.endswith(" of balancers") else "")
     if one.section == FINDINGS:
         return _of_finding(one)
-    if edits := edits_of(one):
-        return with_edits(one, edits)
+    is_list = isinstance(one.old, list) or isinstance(one.new, list)
+    if diff_lines(one) and (is_list or None not in (one.old, one.new)):
+        return subject_of(one)
     text = _of_switch(one) or _of_value(one)
-    # What a new or deleted file or resource contains is too long for a line.
     is_content = one.parts or kind_of(one.section) == "resource"
     return f"{text}: {one.detail}" if one.detail and not (is_content and None in (one.old, one.new)) else text
+
+
+def diff_lines(one: ChangedFact) -> list[str]:
+    """Return the lines of a text or list that are removed and added, each after its sign."""
+    lines = list(one.parts)
+    is_list = isinstance(one.old, list) or isinstance(one.new, list)
+    if is_list and not (lines or one.sentence or (one.section == "ports" and None in (one.old, one.new))):
+        before, now = items_of(one.old), items_of(one.new)
+        lines = [f"- {line}" for line in before if line not in now]
+        lines += [f"+ {line}" for line in now if line not in before]
+    return [_CHECKSUM.sub("", line) for line in lines]
+
+
+def _within_a_line(line: str) -> str:
+    verb = {"- ": "removed", "+ ": "added"}.get(line[:2])
+    return f"{verb} `{line[2:].strip()}`" if verb else line
 
 
 def subject_of(one: ChangedFact) -> str:
     """Return what has changed."""
     return _from_table(_SUBJECTS, one) or f"{one.section}: {one.key}"
-
-
-def edits_of(one: ChangedFact) -> list[Edit]:
-    """Return the edits of a changed file or list; none for any other difference."""
-    if one.parts:
-        return edits_in_file(one) if one.old and one.new else []
-    is_list = isinstance(one.old, list) or isinstance(one.new, list)
-    if one.sentence or not is_list or (one.section == "ports" and None in (one.old, one.new)):
-        return []
-    before, now = items_of(one.old), items_of(one.new)
-    return edits_between([line for line in before if line not in now], [line for line in now if line not in before])
-
-
-def edits_in_file(one: ChangedFact) -> list[Edit]:
-    """Return the edits of a file in an AMI, even if it is new or gone."""
-    removed, added = ([line[2:] for line in one.parts if line.startswith(sign)] for sign in ("- ", "+ "))
-    moved = [line for line in removed if line in added and "(hidden" not in line]
-    return edits_between([line for line in removed if line not in moved], [line for line in added if line not in moved])
-
-
-def attributes_of(one: ChangedFact) -> list[str]:
-    """Return what has changed of a file besides its lines, such as its mode."""
-    return [part for part in one.parts if not part.startswith(("- ", "+ "))]
-
-
-def with_edits(one: ChangedFact, edits: Sequence[Edit]) -> str:
-    """Tell some of the edits of a file or list. Comments come last, since the screen may have no room for all."""
-    ordered = sorted(edits, key=lambda edit: edit.is_comment)
-    return f"{subject_of(one)}: {'; '.join([*attributes_of(one), *map(str, ordered)])}"
 
 
 def with_places(sentence: str, places: Sequence[str]) -> str:
@@ -170,7 +162,8 @@ def _of_value(one: ChangedFact) -> str:
 
 def values_of(one: ChangedFact) -> tuple[str, str]:
     """Return the old and the new value, with their units."""
-    return with_unit(one.section, one.key, one.old), with_unit(one.section, one.key, one.new)
+    old, new = (_CHECKSUM.sub("", with_unit(one.section, one.key, value)) for value in (one.old, one.new))
+    return old, new
 
 
 def _from_table(table: dict[str, str], one: ChangedFact, **words: str) -> str:

@@ -18,6 +18,7 @@ from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.events import Progress
 from nomad_testkit.files.git.edited_lines import published_lines
 from nomad_testkit.files.git.secret_files import decrypted_digests, decrypted_near
+from nomad_testkit.nightly.culprit.hunks import Hunks
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.provision.terraform.config.interface import compare_interfaces
@@ -33,6 +34,7 @@ from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 PACKAGES, IMAGE_FILES = "packages", "image files"
 """The sections of the differences between two AMIs."""
+SOURCE = "source"
 
 
 def find_differences(example: ExampleRun, progress: Progress) -> tuple[list[Result], list[str]]:
@@ -45,6 +47,7 @@ def find_differences(example: ExampleRun, progress: Progress) -> tuple[list[Resu
         found += _of_lower_roots(old, candidate.configuration) if candidate.configuration else []
     if start.baseline.file and not project.places.baseline.exists():
         not_compared.append("the cluster and its resources: tonight has no record of them")
+        found += _of_sources(example)
     for role, new in () if project.row else candidate.amis.items():  # the first example has those of the AMIs
         group = f"{THE_AMI} {role}".strip()
         earlier = start.amis.get(role) or start.amis.get("")
@@ -69,6 +72,18 @@ def _without_defaults(found: list[Difference], decrypted: set[Path]) -> list[Dif
     code = "\n".join(file.read_text(errors="replace") for file in sorted(decrypted) if file.is_file())
     keys = {f"the default of the variable {name}" for name in re.findall(r"\bvariable\W+([\w-]+)", code)}
     return [replace(one, old=HIDDEN, new=HIDDEN) if one.key in keys else one for one in found]
+
+
+def _of_sources(example: ExampleRun) -> list[Difference]:
+    """List the edited lines of the configuration and its templates, which no deployment has rendered."""
+    old, new, plan = example.start.configuration, example.candidate.configuration, example.planned[1]
+    hunks = Hunks.between(old, plan.example.folder, new) if old and new and plan.example else None
+    if hunks is None:
+        return []
+    lines: dict[str, list[str]] = {}
+    for edit in sorted(edit for hunk in hunks.every for edit in hunk.edits):
+        lines.setdefault(printable(edit.path), []).extend(map(printable, hunks.shown_lines(edit)))
+    return [Difference(CONFIGURATION, SOURCE, path, True, True, False, parts=some) for path, some in lines.items()]
 
 
 def _of_lower_roots(old: Path, new: Path) -> list[Difference]:

@@ -7,7 +7,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import JOB_SPECS, JOBS, REACH, SUITES, read_record
+from nomad_testkit.baseline.record import JOB_SPECS, JOBS, NODE, REACH, SUITES, Facts, Record, read_record
+from nomad_testkit.baseline.settings.echoes import stands_for
+from nomad_testkit.baseline.views.job_needs import asks_for
 from nomad_testkit.baseline.views.job_services import SERVICES, Jobs, dependents, unregistered
 from nomad_testkit.baseline.views.jobs import ADDRESS, THE_JOB, jobs_in, origin_of, section_of
 from nomad_testkit.baseline.views.resources import RESOURCE
@@ -24,12 +26,14 @@ class JobChanges:
 
     old: Jobs | None
     new: Jobs | None
+    nodes: Sequence[Facts] = ()
+    """What the start's clients offered, for each group."""
 
     @classmethod
     def between(cls, old: Path | None, new: Path) -> JobChanges:
         """Read two records. Raise UsageError."""
-        before, now = (jobs_in(read_record(file)) if file and file.exists() else None for file in (old, new))
-        return cls(before, now)
+        before, now = (read_record(file) if file and file.exists() else Record({}) for file in (old, new))
+        return cls(jobs_in(before), jobs_in(now), [group.sections.get(NODE, {}) for group in before.groups.values()])
 
     def deleted(self, commit: str, earlier: Sequence[Result], tonight: Sequence[Result]) -> list[str]:
         """Name the jobs that were deleted since a commit."""
@@ -79,10 +83,19 @@ class JobChanges:
                 causes = [loss for loss in causes if not is_accepted(loss)]
             if any(one.key == MAX_KILL_TIMEOUT for one in differences):
                 causes += cuts
-            return replace(result, follows=(*result.follows, *(one.id for one in causes)))
+            follows = (*result.follows, *(one.id for one in causes))
+            return replace(result, follows=follows, caused_by=self._lost_needs(jobs, failures))
 
         found = [one if one.outcome == PASSED else explained(one) for one in results]
         return [_with_symptoms(one, found) if any(one.id == loss.id for loss, _ in users) else one for one in found]
+
+    def _lost_needs(self, jobs: Collection[str], failures: Sequence[Result]) -> tuple[str, ...]:
+        """Return the ids of the losses of what some jobs ask of a client, such as its node pool."""
+        specs = [facts for job, facts in (self.new or {}).items() if job in jobs]
+        offered = [(key, value) for node in self.nodes for key, value in node.items()]
+        needs = {f"{NODE}: {key}" for key, value in offered if any(asks_for(spec, key, value) for spec in specs)}
+        losses = [(result.id, one) for result in failures for one in _differences(result)]
+        return tuple(id for id, loss in losses if any(stands_for(loss, need) for need in needs))
 
     def worded(self, difference: Difference) -> Difference:
         """Give the changed status of a job's page a sentence, with its likely cause."""

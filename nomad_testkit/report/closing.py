@@ -8,6 +8,9 @@ from pathlib import Path
 
 from nomad_testkit.report.causes import Failure
 from nomad_testkit.results.acceptances import accept_command
+from nomad_testkit.results.coverage import Item
+
+TO_CONFIRM = "to confirm"
 
 
 @dataclass(frozen=True)
@@ -40,14 +43,16 @@ class Objection:
     """Its subject in a few words."""
     remedy: str = ""
     culprits: Sequence[Culprit] = ()
-    successors: Sequence[str] = ()
-    """What is new where something is gone, as after a rename."""
+    symptoms: Sequence[Objection] = ()
+    """The failures that it has caused."""
     example: str = ""
     """The name of a further example."""
     is_the_reason: bool = False
     """Whether it is the error that has ended the night, which the verdict states."""
     shares_an_id: bool = False
     """Whether the command that accepts it accepts another cause too."""
+    is_to_confirm: bool = False
+    """Whether it is a removal after which everything still works."""
 
     @property
     def is_loss(self) -> bool:
@@ -55,9 +60,21 @@ class Objection:
         return bool(self.cause.results) and all(one.is_loss for one in self.cause.results)
 
     @property
+    def kind(self) -> str:
+        """What it is called."""
+        if self.is_to_confirm:
+            return TO_CONFIRM
+        return "regression" if self.is_loss else "failure"
+
+    @property
     def label(self) -> str:
         """What its line begins with."""
-        return of_example(self.example, "regression" if self.is_loss else "failure")
+        return of_example(self.example, self.kind)
+
+    @property
+    def items(self) -> int:
+        """How many things its command accepts; one that several groups have counts once."""
+        return len({(one.id, Item(value).text) for one in self.cause.results for value in one.values})
 
     @property
     def accept(self) -> str:
@@ -67,7 +84,8 @@ class Objection:
     @property
     def what_is_accepted(self) -> str:
         """What that command accepts, in words."""
-        return "it and the other failures with its id" if self.shares_an_id else "it"
+        own = f"its {self.items} items" if self.items > 1 else "it"
+        return f"{own} and the other failures with its id" if self.shares_an_id else own
 
 
 @dataclass(frozen=True)
@@ -79,6 +97,10 @@ class Remark:
     topic: str
     """A few words that stand for it where there is no room."""
     example: str = ""
+    lines: tuple[str, ...] = ()
+    """What is shown below it, such as the lines of a diff."""
+    is_known: bool = False
+    """Whether the version that the night starts from had it too."""
 
     def __str__(self) -> str:
         return of_example(self.example, f"{self.label}: {self.text}")
@@ -111,6 +133,11 @@ class Closing:
     """All that the search for a culprit has shown, for the report."""
     differences: Sequence[str] = ()
     """Each changed fact by view and section, for the report."""
+
+    @property
+    def every_failure(self) -> list[Objection]:
+        """Each failure, followed by its symptoms."""
+        return [one for failure in self.failures for one in (failure, *failure.symptoms)]
 
     @property
     def verdict(self) -> str:

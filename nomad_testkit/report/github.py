@@ -28,6 +28,15 @@ def annotation(failure: Failure) -> str:
     return f"::error {place}title={_property(failure.nodeid)}::{_data(failure.cause)}"
 
 
+def inert(text: str) -> str:
+    r"""Return a text in which a runner finds no command. It obeys the old form anywhere in a line.
+
+    >>> inert("echo ##[error]failed\n  ::add-mask::main")
+    'echo ## [error]failed\n  : :add-mask::main'
+    """
+    return re.sub(r"(?m)^(\s*):(?=:[\w-]+(?: .*)?::)", r"\1: ", re.sub(r"##(?=(vso)?\[)", "## ", text))
+
+
 def heading(text: str) -> str:
     """Return a heading in Markdown."""
     return f"## {_cell(text)}\n\n"
@@ -79,7 +88,7 @@ def substitution_summary(lines: Sequence[str]) -> str:
 
 
 def _data(text: str) -> str:
-    return text.replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A")
+    return inert(text).replace("%", "%25").replace("\r", "%0D").replace("\n", "%0A")
 
 
 def _property(text: str) -> str:

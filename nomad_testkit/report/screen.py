@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import Closing, Culprit, Objection, Remark, listed, of_example
+from nomad_testkit.report.github import inert
+from nomad_testkit.words import limited
 
 _LINES = 15
 _LINES_OF_FAILURES = 10
@@ -14,7 +17,7 @@ _MOST_FAILURES, _MOST_CHANGED_LINES, _MOST_PARTS, _MOST_IDS = 20, 4, 3, 2
 _WIDTH, _WIDTH_OF_TOPICS = 180, 100
 LONGEST = 240
 """A failure or a change fits into two rows of 120 characters."""
-_MOST_CHANGES = 20
+_MOST_CHANGES, _MOST_LINES_OF_A_CHANGE, _LINES_OF_CHANGES = 20, 8, 60
 _MOST_REMEDIES = 8
 """With more failures, only the report has their remedies."""
 
@@ -31,22 +34,34 @@ def screen_lines(closing: Closing) -> list[str]:
     sections = {
         "accepted": closing.accepted,
         "warning": closing.warnings,
-        "not tested": closing.untested,
+        "not tested": [one for one in closing.untested if not one.is_known],
     }
     audit = [f"audit: {closing.audit}"] if closing.audit else []
-    room = _shared(sections, _LINES - len(lines) - len(audit) - len(files))
+    known = _known_line([one for one in closing.untested if one.is_known])
+    room = _shared(sections, _LINES - len(lines) - len(audit) - len(known) - len(files))
     for label, remarks in sections.items():
         lines += _remark_lines(label, remarks, room[label])
         if label == "accepted":
             lines += _change_lines(closing.changed)
         if label == "warning":
             lines += audit
-    return ["".join(char if char.isprintable() else " " for char in line) for line in (*lines, *files)]
+    printable = ("".join(char if char.isprintable() else " " for char in line) for line in (*lines, *known, *files))
+    return [inert(with_users_paths(line)) for line in printable]
+
+
+def _known_line(caveats: Sequence[Remark]) -> list[str]:
+    topics = listed((one.topic for one in caveats), _WIDTH_OF_TOPICS)
+    return [f"not tested, as before: {topics} ({len(caveats)} in the report)"] if caveats else []
 
 
 def _change_lines(changes: Sequence[Remark]) -> list[str]:
+    """Show the changes with their lines; once these have taken their room, only count the lines of the others."""
     shown = changes if len(changes) <= _MOST_CHANGES else changes[: _MOST_CHANGES - 1]
-    lines = [_first_clauses(str(one), LONGEST) for one in shown]
+    lines: list[str] = []
+    for one in shown:
+        room = _MOST_LINES_OF_A_CHANGE if len(lines) < _LINES_OF_CHANGES else 0
+        below = one.lines if len(one.lines) <= room + 1 else limited(one.lines, room, " lines, which the report has")
+        lines += [shortened(line, LONGEST) for line in (str(one), *(f"   {line}" for line in below))]
     if rest := len(changes) - len(shown):
         lines.append(f"changed: {rest} more, which the report has")
     return lines
@@ -61,7 +76,8 @@ def failure_lines(failures: Sequence[Objection]) -> list[str]:
     lines = list(_failure_lines(first, is_brief=True))
     if rest:
         topics = ", ".join(dict.fromkeys(of_example(one.example, one.topic) for one in rest))
-        lines.append(shortened(f"failure: {len(rest)} more, which the report has: {topics}"))
+        count = sum(1 + len(one.symptoms) for one in rest)
+        lines.append(shortened(f"failure: {count} more, which the report has: {topics}"))
     if any(map(_few_ids, first)):
         lines.append("to accept one: nomad-testkit accept ID --reason TEXT, with the ID in its brackets")
     return lines
@@ -72,13 +88,14 @@ def _failure_lines(failures: Sequence[Objection], *, is_brief: bool) -> Iterator
     for one in failures:
         first, *others = one.cause.parts or [one.cause.sentence]
         ids = _few_ids(one) if is_brief else ""
-        brackets = f" [{ids}]" if ids else ""
+        count = f", {one.items} items" if one.items > 1 else ""
+        brackets = f" [{ids}{count}]" if ids else ""
         yield shortened(f"{one.label}: {first}", LONGEST - len(brackets)) + brackets
         yield from (shortened(f"   also: {part}", LONGEST) for part in others[:_MOST_PARTS])
         if rest := others[_MOST_PARTS:]:
             yield f"   also: {len(rest)} more, which the report has"
-        if one.successors:
-            yield shortened(f"   new there: {', '.join(one.successors)}", _WIDTH)
+        symptoms = limited([other.cause.sentence for other in one.symptoms], _MOST_PARTS, ", which the report has")
+        yield from (shortened(f"   so: {symptom}", LONGEST) for symptom in symptoms)
         for culprit in one.culprits:
             yield from [f"   culprit: {culprit.name}"] if culprit in shown else _culprit_lines(culprit)
             shown.add(culprit)

@@ -39,6 +39,7 @@ class Item:
         if place := _PLACE.match(text):
             text, self.group_names = text[place.end() :], set(place[2].split("/"))
             self.hosts_in_group = 1 if place[1] == "some" else float(place[1] or math.inf)
+        self.text = text
         self.ports = range(1)  # so that any item of its shape can cover one without ports
         if ports := _PORTS.match(text):
             text = f"{ports[1]} <ports>{text[ports.end() :]}"

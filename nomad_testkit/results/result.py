@@ -79,6 +79,8 @@ class Result:
     """Whether `sentences` also fit a much worse failure, so that an acceptance of them does not count."""
     as_regression: str = ""
     """For a failure that is not judged since it may be the test's fault: its cause if the subject has passed before."""
+    caused_by: tuple[str, ...] = ()
+    """The ids of the losses below which it is shown. Unlike with `follows`, it still fails once they are accepted."""
 
     @property
     def masked_values(self) -> tuple[str, ...]:

@@ -54,11 +54,18 @@ class Verdict:
     """`accepted` before it is merged."""
     cut_short: Sequence[str] = ()
     """The tests that stopped at an accepted or inherited failure. What they did not reach is not judged."""
+    objections: Sequence[Result] = ()
+    """`failures` before they are merged."""
 
     @property
     def passed(self) -> bool:
         """Whether nothing has failed or is lost, or all of that is accepted."""
         return not self.failures
+
+    @property
+    def inherited(self) -> list[Result]:
+        """The failures that pass only because a review's base has them too."""
+        return [result for result, acceptances in self.accepted if all(one.is_inherited for one in acceptances)]
 
     @property
     def is_releasable(self) -> bool:
@@ -113,6 +120,7 @@ def judge(
         causes=by_cause(failures),
         covered=covered,
         cut_short=_cut_short(tonight, [one for one, _ in covered]),
+        objections=failures,
     )
 
 

@@ -10,11 +10,13 @@ from nomad_testkit.baseline.record import CONFIGURATION, FILES, JOB_SPECS, OBSER
 from nomad_testkit.baseline.views.cloud import EGRESS, INGRESS
 from nomad_testkit.baseline.views.delta import Delta, unequal
 from nomad_testkit.baseline.views.equipment import compare_equipment
-from nomad_testkit.baseline.views.file_losses import compare_files
+from nomad_testkit.baseline.views.file_losses import changed_modes, compare_files
+from nomad_testkit.baseline.views.files import MODES
 from nomad_testkit.baseline.views.jobs import compare_jobs
 from nomad_testkit.baseline.views.network import HOSTS_OF, compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles
-from nomad_testkit.baseline.views.resources import compare_resources
+from nomad_testkit.baseline.views.resources import MASKS, compare_resources, with_masks_of
+from nomad_testkit.baseline.views.settings import SETTINGS
 
 LEAKS = "leaks"
 """The section of FILES with the secrets that a host's boot has logged."""
@@ -37,13 +39,19 @@ def _of_group(view: str, old: Group, new: Group) -> Iterator[tuple[str, Delta]]:
         yield from compare_jobs(old, new)
         return
     if view == CONFIGURATION:
-        yield from compare_resources(old.sections, new.sections)
+        is_masked_alike = (MASKS in old.written) == (MASKS in new.written)
+        before = old.sections if is_masked_alike else with_masks_of(new.sections, old.sections)
+        yield from compare_resources(before, new.sections)
         return
+    found = []
     for section in sorted(old.sections.keys() - old.unseen.keys()):
         if why := new.unseen.get(section):
-            yield OBSERVATION, Delta(section, True, None, True, why)
+            found.append((OBSERVATION, Delta(section, True, None, True, why)))
         elif section in new.sections:
-            yield from ((section, delta) for delta in _of_section(view, section, old, new))
+            found += [(section, delta) for delta in _of_section(view, section, old, new)]
+    yield from found
+    told = {delta.key for section, delta in found if section != SETTINGS}
+    yield from ((MODES, delta) for delta in changed_modes(old, new, told))
 
 
 def _of_section(view: str, section: str, old: Group, new: Group) -> Iterable[Delta]:

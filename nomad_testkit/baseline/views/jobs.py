@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from nomad_testkit.baseline.record import JOB_SPECS, Facts, Group, Record, Value
-from nomad_testkit.baseline.views.delta import Delta, items_of, unequal
+from nomad_testkit.baseline.views.delta import Delta, diff_of, items_of, unequal
 from nomad_testkit.baseline.views.job_facts import BLOCK, STEP, is_same_line, without_checksum
 from nomad_testkit.baseline.views.job_services import LOOKS_UP, REGISTERS, SERVICES, Jobs, lost_services
-from nomad_testkit.words import cut_end
 
 THE_JOB = "the job"
 """The key of the difference for a job that is added or removed."""
@@ -71,7 +70,7 @@ def _edits(old: Facts, new: Facts, path: str, place: str) -> Iterator[Delta]:
             yield Delta(path + step, bool(was) or None, bool(value) or None, sentence=f"{place}{step} {verb}")
             continue
         elif change := _change(was, value):
-            yield change._replace(key=path + step, sentence=f"{place}{step} {change.sentence}")
+            yield change._replace(key=path + step, sentence=f"{place}{step} {change.sentence}".strip())
         is_only_one = kind in ("group", "task") and sum(one.startswith(f"{kind} ") for one in now) == 1
         inner = place if is_only_one or step in ("network", "resources") else f"{place}{step}{':' if label else ''} "
         yield from _edits(before.get(earlier, {}), now.get(step, {}), path + step + STEP, inner)
@@ -108,17 +107,16 @@ def _change(was: Value, value: Value) -> Delta | None:
     before, now = _lines(was), _lines(value)
     if len(before) == len(now) and all(map(is_same_line, before, now)):
         return None
-    if not (isinstance(was, list) or isinstance(value, list)):
-        sentence = f"set to {_shown(now)}" if was is None else _from_to(before, now)
-        return Delta("", was, value, sentence="removed" if value is None else sentence)
+    old, new = ("".join(map(without_checksum, lines)) for lines in (before, now))
+    is_list = isinstance(was, list) or isinstance(value, list)
+    if not is_list and max(len(old), len(new)) <= _WIDTH:
+        return Delta("", was, value, sentence=_from_to(old, new))
     removed, added = _without(before, now), _without(now, before)
-    if removed and added:
-        sentence = _from_to(removed, added)
-    elif removed or added:
-        sentence = f"{_shown(removed or added)} {'removed' if removed else 'added'}"
-    else:
+    if not (removed or added):
         return Delta("", True, True, sentence="reordered")
-    return Delta("", removed or None, added or None, sentence=sentence)
+    if not is_list:
+        return Delta("", was, value, parts=diff_of(before, now))
+    return Delta("", removed or None, added or None, parts=diff_of(before, now))
 
 
 def _lines(value: Value) -> list[str]:
@@ -133,16 +131,7 @@ def _without(lines: Sequence[str], others: Sequence[str]) -> list[str]:
     return left
 
 
-def _shown(lines: Sequence[str]) -> str:
-    return cut_end("; ".join(map(without_checksum, lines)), _WIDTH)
-
-
-def _from_to(old: Sequence[str], new: Sequence[str]) -> str:
-    """Show two values; long ones from shortly before their first difference."""
-    before, now = ("; ".join(map(without_checksum, lines)) for lines in (old, new))
-    if before == now:
-        return "changed"
-    same = next((at for at, char in enumerate(before) if char != now[at : at + 1]), len(before))
-    if max(len(before), len(now)) > _WIDTH and same > _WIDTH // 2:
-        before, now = (f"...{text[same - _WIDTH // 3 :]}" for text in (before, now))
-    return f"{cut_end(before, _WIDTH)} -> {cut_end(now, _WIDTH)}"
+def _from_to(old: str, new: str) -> str:
+    if not (old and new):
+        return f"set to {new}" if new else "removed"
+    return "changed" if old == new else f"{old} -> {new}"

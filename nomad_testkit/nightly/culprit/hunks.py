@@ -11,6 +11,8 @@ from difflib import SequenceMatcher
 from functools import cached_property
 from pathlib import Path
 
+from nomad_testkit.files.git import is_likely_secret
+from nomad_testkit.files.git.secret_files import decrypted_near
 from nomad_testkit.hcl.scanning import outline, statements
 from nomad_testkit.nightly.revisions.configurations import parts_of
 from nomad_testkit.nightly.revisions.untracked import files_in
@@ -18,6 +20,8 @@ from nomad_testkit.provision.terraform.config.configuration import root
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.provision.terraform.tool import LOCK_FILE
 from nomad_testkit.provision.terraform.versions import PROVIDER, versions_in
+from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
+from nomad_testkit.redaction.safe_code import masked_code
 
 _HCL = (".tf", ".tofu", ".hcl", ".nomad", ".tfvars")
 
@@ -98,6 +102,23 @@ class Hunks:
                 hunks.append(Hunk(tuple(one for one in edits if _constrains(one, name)), name))
                 edits = [one for one in edits if one not in hunks[-1].edits]
         return [*(Hunk((one,)) for one in edits), *hunks]
+
+    def shown_lines(self, edit: Edit) -> Iterator[str]:
+        """Yield the lines that an edit removes and adds, without secrets."""
+        files = [side.top / edit.path for side in (self.old, self.new)]
+        is_encrypted = not self._decrypted.isdisjoint([*files, *(file.resolve() for file in files)])
+        is_secret = is_encrypted or is_likely_secret(Path(edit.path)) or any(map(is_secret_name, edit.within))
+        for sign, lines in (("-", edit.removed), ("+", edit.added)):
+            for line in hide_known("".join(lines)).splitlines():
+                if is_secret or "\0" in line:
+                    name = re.match(r"\s*[a-z_]+\s*= ", line)
+                    yield f"{sign} {name[0] if name else ''}{HIDDEN}"
+                else:
+                    yield f"{sign} {masked_code(line)}"
+
+    @cached_property
+    def _decrypted(self) -> set[Path]:
+        return decrypted_near(self.old.top) | decrypted_near(self.new.top)
 
     def write(self, chosen: Collection[Hunk], top: Path) -> Path:
         """Write the old side with some hunks, and return its root module."""

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from functools import cache, cached_property
 from pathlib import Path
@@ -11,12 +10,10 @@ from pathlib import Path
 from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.errors import UsageError
 from nomad_testkit.examples.example import Example
-from nomad_testkit.files.git import is_likely_secret
-from nomad_testkit.files.git.secret_files import decrypted_near
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.culprit.conclusion import Wording, conclusion
 from nomad_testkit.nightly.culprit.hunk_order import Needs, ranked_hunks
-from nomad_testkit.nightly.culprit.hunks import Edit, Hunk, Hunks
+from nomad_testkit.nightly.culprit.hunks import Hunk, Hunks
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.repository import commit_of_edit
 from nomad_testkit.nightly.culprit.search import Found, OutOfTimeError, search
@@ -24,8 +21,6 @@ from nomad_testkit.nightly.culprit.symptom import Key
 from nomad_testkit.nightly.culprit.trials import Trials, Tried
 from nomad_testkit.provision.terraform.stored import as_stored, project_top
 from nomad_testkit.provision.terraform.validation import validate_example
-from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
-from nomad_testkit.redaction.safe_code import masked_code
 from nomad_testkit.settings import Settings
 from nomad_testkit.words import limited
 
@@ -49,14 +44,6 @@ class HunkSearch:
     @cached_property
     def _needs(self) -> Needs:
         return Needs(self.hunks)
-
-    @cached_property
-    def _decrypted(self) -> set[Path]:
-        return decrypted_near(self.hunks.old.top) | decrypted_near(self.hunks.new.top)
-
-    def _is_encrypted(self, edit: Edit) -> bool:
-        files = [side.top / edit.path for side in (self.hunks.old, self.hunks.new)]
-        return not self._decrypted.isdisjoint([*files, *(file.resolve() for file in files)])
 
     def old(self, trial: Try) -> Tried:
         """Try the old configuration."""
@@ -125,16 +112,5 @@ class HunkSearch:
             title += f", version {self.hunks.old.versions[name]} -> {self.hunks.new.versions[name]}"
         if hunk.edits and (commit := commit_of_edit(hunk.edits[0], self.hunks.new.top, self.since)):
             title += f" ({commit})"
-        lines = [line for edit in hunk.edits for line in _changed_lines(edit, self._is_encrypted(edit))]
+        lines = [line for edit in hunk.edits for line in self.hunks.shown_lines(edit)]
         return [printable(title), *(printable(f"    {line}") for line in limited(lines, _MOST_LINES, " lines"))]
-
-
-def _changed_lines(edit: Edit, is_encrypted: bool) -> Iterator[str]:
-    is_secret = is_encrypted or is_likely_secret(Path(edit.path)) or any(map(is_secret_name, edit.within))
-    for sign, lines in (("-", edit.removed), ("+", edit.added)):
-        for line in hide_known("".join(lines)).splitlines():
-            if is_secret or "\0" in line:
-                name = re.match(r"\s*[a-z_]+\s*= ", line)
-                yield f"{sign} {name[0] if name else ''}{HIDDEN}"
-            else:
-                yield f"{sign} {masked_code(line)}"

@@ -1,56 +1,120 @@
-"""The changes of a night as a reviewer reads them: one line for each edit, and first what reaches the hosts."""
+"""The changes of a night as a reviewer reads them. Differences share an entry only if they are about the same thing."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 
 from nomad_testkit.baseline.difference import Difference, statements
-from nomad_testkit.baseline.sentences import hosts_among
+from nomad_testkit.baseline.record import CONFIG, JOB_SPECS, UNIT, UNITS
+from nomad_testkit.baseline.sentences import diff_lines, heading_of, hosts_among
+from nomad_testkit.baseline.sources.agents import VERSION
+from nomad_testkit.baseline.views.files import MODES, OTHER_FILES, PROGRAMS, WRITERS
 from nomad_testkit.baseline.views.resources import MOVED, RESOURCE
-from nomad_testkit.nightly.differences import PACKAGES
-from nomad_testkit.nightly.output.origins import Origin, origin_of
-from nomad_testkit.nightly.output.repeats import without_repeats
-from nomad_testkit.words import short_list
+from nomad_testkit.baseline.views.settings import SETTINGS
+from nomad_testkit.nightly.differences import IMAGE_FILES, PACKAGES
+from nomad_testkit.nightly.output.origins import origin_of
+from nomad_testkit.words import counted, short_list
 
-_OF_HOSTS = re.compile(
-    rf"{RESOURCE} (?P<address>(?P<modules>.*?)"
-    r"(?P<type>aws_(launch_template|launch_configuration|autoscaling_group|instance))\.(?P<name>.+))"
-)
-_MOST_PACKAGES, _MOST_MOVES = 4, 2
-"""More share one line, as after a dist-upgrade or the renaming of a module."""
+_UNIT_FILE = re.compile(r".*/systemd/system/(?:[^/]+\.wants/)?([^/]+\.(?:service|timer|socket|mount|path))(?:\.d/.*)?")
+_MOST_PACKAGES, _MOST_PATHS, _MOST_MOVES = 4, 4, 2
+"""More share one entry, as after a dist-upgrade or the renaming of a module."""
 
 
-def change_lines(changes: Sequence[Difference], losses: Sequence[Difference], groups: Collection[str]) -> Iterator[str]:
-    """Yield the lines. The `losses` have their own, and `groups` are all groups of hosts."""
-    edits = list(without_repeats(changes, losses))
-    for origin in Origin:
-        own = [_by_hosts(one) for one in edits if origin_of(one) == origin]
-        packages = [one for one in own if one.section == PACKAGES]
-        if len(texts := list(dict.fromkeys(map(_of_package, packages)))) > _MOST_PACKAGES:
-            yield f"{len(texts)} packages: {short_list(texts, _MOST_PACKAGES)}"
-            own = [one for one in own if one.section != PACKAGES]
-        if len(moves := [one for one in own if one.key == MOVED]) > _MOST_MOVES:
-            yield f"{len(moves)} resources have new addresses, such as {moves[0].new}"
-            own = [one for one in own if one.key != MOVED]
-        for sentence, places, _ in statements(own):
-            hosts = hosts_among(places)
-            is_everywhere = origin == Origin.AGENT_VERSION and set(hosts) == set(groups)
-            yield f"{', '.join(hosts)}: {sentence}" if hosts and not is_everywhere else sentence
+@dataclass(frozen=True)
+class Change:
+    """One entry, and the differences that it prints or counts."""
+
+    title: str
+    lines: tuple[str, ...]
+    differences: tuple[Difference, ...]
 
 
-def _of_package(change: Difference) -> str:
-    return f"{change.key} {change.old or 'none'} -> {change.new or 'none'}"
+def changes_of(differences: Sequence[Difference]) -> list[Change]:
+    """Return an entry for each thing that has changed; first what reaches the hosts."""
+    things: dict[tuple[str, str], list[Difference]] = {}
+    for one in sorted(differences, key=origin_of):
+        things.setdefault(_thing_of(one), []).append(one)
+    found = [(kind, _change(name, some)) for (kind, name), some in things.items()]
+    found = [(IMAGE_FILES if _is_only_a_path(change) else kind, change) for kind, change in found]
+    found = _as_one(found, IMAGE_FILES, _MOST_PATHS, "files of the AMI differ, with no lines to show")
+    found = _as_one(found, PACKAGES, _MOST_PACKAGES, "packages")
+    found = _as_one(found, MOVED, _MOST_MOVES, "resources have new addresses")
+    return list(_with_equal_resources_joined(found))
 
 
-def _by_hosts(change: Difference) -> Difference:
-    """Tell an attribute of a resource that launches hosts as one of these hosts, so that groups can share its line."""
-    found = _OF_HOSTS.fullmatch(change.section)
-    if not found or change.key in (MOVED, "the resource"):
-        return change
-    names = re.findall(r"module\.([^.]+)", found["modules"])
-    if not (names and found["name"] in ("this", "main", "default", found["type"].removeprefix("aws_"))):
-        names.append(found["name"])
-    sentence = re.sub(r"^user_data\w*", "user data", str(change).removeprefix(f"{found['address']}: "))
-    return replace(change, group=".".join(names), section=RESOURCE, sentence=sentence)
+def _thing_of(one: Difference) -> tuple[str, str]:
+    """Return the kind and the name of what a difference is about."""
+    kind, _, whose = one.section.partition(" ")
+    if one.section == PACKAGES or (one.package and one.section == IMAGE_FILES):
+        return PACKAGES, one.package or one.key
+    if one.package or (kind, one.key) == (CONFIG, VERSION):
+        return VERSION, one.package or whose
+    if kind == RESOURCE:
+        return MOVED if one.key == MOVED else RESOURCE, whose
+    if one.group == JOB_SPECS:
+        return JOB_SPECS, one.section
+    if kind == UNIT:
+        return UNIT, whose if "." in whose else f"{whose}.service"
+    if one.section == UNITS:
+        return UNIT, one.key
+    if one.section in (IMAGE_FILES, PROGRAMS, OTHER_FILES, WRITERS, MODES, SETTINGS):
+        path = one.key.rpartition(" of ")[2] if one.section == SETTINGS else one.key
+        unit = _UNIT_FILE.fullmatch(path)
+        return (UNIT, unit[1]) if unit else (OTHER_FILES, path)
+    return one.section, one.key
+
+
+def _change(name: str, some: Sequence[Difference]) -> Change:
+    """The first statement is the title, unless there are several."""
+    lines = list(_lines([one for one in some if not one.package]))
+    if sum(not line.startswith(" ") for line in lines) == 1:
+        title, lines = lines[0], [line.removeprefix("  ") for line in lines[1:]]
+    else:
+        title, lines = name, [line.removeprefix(f"{name}: ") for line in lines]
+    if implied := {(one.section, one.key) for one in some if one.package}:
+        title += f", with {counted(len(implied), 'further difference')} in the report"
+    return Change(title, tuple(lines), tuple(some))
+
+
+def _lines(differences: Sequence[Difference]) -> Iterator[str]:
+    """Yield a line for each statement, and below it, indented, the lines of its diff."""
+    for sentence, places, (first, *others) in statements(differences):
+        below = [] if others else diff_lines(first)
+        hosts = hosts_among(places)
+        heading = heading_of(first) if below else sentence
+        yield f"{', '.join(hosts)}: {heading}" if hosts else heading
+        yield from (f"  {line}" for line in below)
+
+
+def _is_only_a_path(change: Change) -> bool:
+    return not change.lines and all(one.section == IMAGE_FILES and not one.package for one in change.differences)
+
+
+def _as_one(found: list[tuple[str, Change]], kind: str, most: int, what: str) -> list[tuple[str, Change]]:
+    many = [change for own, change in found if own == kind]
+    if len(many) <= most:
+        return found
+    lines = tuple(line for one in many for line in (one.title, *one.lines))
+    whole = Change(f"{len(many)} {what}", lines, tuple(one for change in many for one in change.differences))
+    return [(own, whole if own == kind else one) for own, one in found if own != kind or one is many[0]]
+
+
+def _with_equal_resources_joined(found: Sequence[tuple[str, Change]]) -> Iterator[Change]:
+    """The calls of one module have the same edit, at different addresses."""
+    alike: dict[object, list[Change]] = {}
+    for number, (kind, change) in enumerate(found):
+        key = (change.title.removeprefix(_address_of(change)), change.lines) if kind == RESOURCE else number
+        alike.setdefault(key, []).append(change)
+    for first, *others in alike.values():
+        if not others:
+            yield first
+            continue
+        addresses = short_list([_address_of(one) for one in (first, *others)], 3)
+        differences = tuple(one for change in (first, *others) for one in change.differences)
+        yield replace(first, title=addresses + first.title.removeprefix(_address_of(first)), differences=differences)
+
+
+def _address_of(change: Change) -> str:
+    return change.differences[0].section.partition(" ")[2]

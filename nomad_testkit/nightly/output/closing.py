@@ -10,13 +10,20 @@ from functools import partial
 from pathlib import Path
 
 from nomad_testkit.bundled_suites import JOBS_TEST
+from nomad_testkit.files.scratch import users_path
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.objections import noun_of, objections
-from nomad_testkit.nightly.output.review_lines import change_lines, example_lines, inherited_failures, without_effect
+from nomad_testkit.nightly.output.review_lines import (
+    change_lines,
+    example_lines,
+    inherited_failures,
+    not_compared,
+    without_effect,
+)
 from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
 from nomad_testkit.report.causes import shortened
-from nomad_testkit.report.closing import Closing, Objection, Remark, listed, of_example
+from nomad_testkit.report.closing import TO_CONFIRM, Closing, Objection, Remark, listed, of_example
 from nomad_testkit.report.words import short
 from nomad_testkit.words import counted
 
@@ -30,6 +37,9 @@ def closing_of(summary: Summary) -> Closing:
     """Return the closing of a night, however far it got."""
     night, failures = summary.night, _failures(summary)
     outcome, reason, shipping = _verdict(summary, failures)
+    changed = _of_all(summary, remarks.changed)
+    if changed and not night.failed_steps:
+        reason += f"; {counted(len(changed), 'change')} to read"
     further = list(dict.fromkeys(_further_lines(summary, failures)))
     added = set(night.review.change.added_acceptances) if night.review else set()
     return Closing(
@@ -40,11 +50,11 @@ def closing_of(summary: Summary) -> Closing:
         error=_error_lines(summary, [reason, *further]),
         failures=failures,
         further=further,
-        accepted=_of_all(summary, partial(remarks.accepted, shown=added)),
-        changed=_of_all(summary, remarks.changed),
+        accepted=_of_all(summary, partial(remarks.accepted, added=added)),
+        changed=changed,
         warnings=_of_all(summary, remarks.warnings),
         audit=_audit_line(night),
-        untested=_of_all(summary, remarks.untested),
+        untested=[*_of_all(summary, remarks.untested), *(not_compared(night.review) if night.review else ())],
         files=_files(night) if night.may_write else {},
         search=[line for one in night.examples if one.investigation for line in one.investigation.lines()],
         differences=news.all_change_lines(night.first.verdict) if night.first.verdict else [],
@@ -60,7 +70,7 @@ def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str,
             return f"interrupted in the step {step.name}", "nothing may ship", ""
         reason = step.headline
         if step.artifacts:  # Packer's own lines follow
-            reason = _PREAMBLE_OF_PACKER.sub("", reason).replace(f"{Path.cwd()}/", "")
+            reason = _PREAMBLE_OF_PACKER.sub("", reason).replace(f"{users_path(Path.cwd())}/", "")
             reason = shortened(reason, _LONGEST_OF_PACKER)
         return f"failed in the step {step.name}", reason, ""
     if not night.passed:
@@ -121,7 +131,7 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
             which = listed(map(short, tests), 2 * _WIDTH_OF_TOPICS)
             yield of_example(example.name, f"not judged: what follows the known failure in {which}")
     if night.review:
-        yield from change_lines(night.review)
+        yield from change_lines(night.review, summary.examples)
         yield from without_effect(night)
     if summary.table:
         every = zip(summary.table, night.examples, strict=True)
@@ -130,22 +140,30 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
 
 
 def _failures(summary: Summary) -> list[Objection]:
-    """List those of all examples, first those of Terraform's plans, and then the ones with a culprit."""
+    """List those of all examples, first those of Terraform's plans, then the ones with symptoms or a culprit."""
     ended_by = (summary.first.steps[-1].nodeid,) if summary.night.failed_steps else None
     found = [
         replace(one, example=example.name, is_the_reason=any(result.tests == ended_by for result in one.cause.results))
         for example in summary.examples
         for one in objections(example.run, example.report)
     ]
-    return sorted(found, key=lambda one: (not any(result.is_of_plan for result in one.cause.results), not one.culprits))
+    return sorted(found, key=_rank)
+
+
+def _rank(failure: Objection) -> tuple[bool, ...]:
+    is_of_plan = any(result.is_of_plan for result in failure.cause.results)
+    return not is_of_plan, not failure.symptoms, not failure.culprits
 
 
 def _why_failed(failures: Sequence[Objection]) -> str:
     """Count the failures and regressions, and then what they are about."""
     if not failures:
         return "it has no verdict"
-    kinds = Counter("regression" if one.is_loss else "failure" for one in failures)
-    total = " and ".join(counted(count, kind) for kind, count in sorted(kinds.items()))
+    kinds = Counter(one.kind for one in failures)
+    total = " and ".join(
+        f"{counted(count, 'removal')} {kind}" if kind == TO_CONFIRM else counted(count, kind)
+        for kind, count in sorted(kinds.items())
+    )
     if len(failures) == 1:
         return f"{total}: {failures[0].topic}"
     nouns = Counter(noun_of(one.cause) for one in failures)
@@ -171,6 +189,8 @@ def _why_passed(examples: Sequence[ExampleSummary]) -> str:
         return f"{counted(tests, 'test')} found no new failure"
     if any(one.run.verdict and one.run.verdict.accepted for one in examples):
         return f"{counted(tests, 'test')} found only what is accepted"
+    if any(one.run.verdict and news.changes(one.run.verdict) for one in examples):
+        return f"nothing broke in {counted(tests, 'test')}"
     return f"{counted(tests, 'test')} found no failure"
 
 

@@ -75,7 +75,7 @@ def _of_example(example: ExampleSummary) -> dict[str, Any]:
         "search": run.investigation.describe() if run.investigation else None,
         "losses": _described_losses(verdict) if verdict else [],
         "changes": [change.describe() for change in news.changes(verdict)] if verdict else [],
-        "changed": [one.text for one in remarks.changed(example)],
+        "changed": ["\n".join([one.text, *one.lines]) for one in remarks.changed(example)],
         "not_compared": news.not_compared(run, report),
         "acceptances": _described_acceptances(verdict) if verdict else [],
         "missing": list(verdict.missing) if verdict else [],

@@ -20,7 +20,7 @@ def tell_github(summary: Summary, progress: Progress) -> None:
     if os.environ.get("GITHUB_ACTIONS") != "true":
         return
     night, closing = summary.night, closing_of(summary)
-    for failure in closing.failures:
+    for failure in closing.every_failure:
         progress(_annotation(failure))
     new = [entry for one in night.examples for entry in audit_warnings(one) if not entry.get("known")]
     for line in dict.fromkeys(map(github.warning, new)):

@@ -73,7 +73,7 @@ def not_compared(example: ExampleRun, report: RunReport) -> list[str]:
 def differences_of(results: Iterable[Result]) -> list[Difference]:
     """List each once: the comparison and the rollout may see the same one."""
     found = [Difference(**fields) for result in results for fields in result.differences]
-    return list({(one.group, one.section, one.key): one for one in found}.values())
+    return list({(one.group, one.section, one.key, one.change, *one.hosts): one for one in found}.values())
 
 
 def job_rows(report: RunReport) -> list[JobEvent]:

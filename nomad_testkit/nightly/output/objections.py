@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference, by_line
+from nomad_testkit.baseline.losses import is_removal
 from nomad_testkit.baseline.record import ERRORS, JOB_SPECS, OBSERVATION, kind_of
 from nomad_testkit.baseline.sentences import subject_of
 from nomad_testkit.nightly.night import ExampleRun
@@ -15,6 +16,7 @@ from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import short
+from nomad_testkit.results.coverage import Item
 from nomad_testkit.results.result import DEFECT, ERROR, FACT, FINDING, JOB, LOSS_REMEDY, STEP, TEST, Result
 from nomad_testkit.words import cut_end
 
@@ -49,41 +51,66 @@ _NOUNS_OF_FACTS = {
 
 
 def objections(example: ExampleRun, report: RunReport) -> list[Objection]:
-    """List the failures in an example's report."""
-    changes = news.changes(example.verdict) if example.verdict else []
+    """List the failures in an example's report, each with the symptoms that it has caused."""
+    verdict = example.verdict
     proven = example.investigation.proven if example.investigation else ()
+    every = list(grouped(report, verdict.objections if verdict else ()))
+    works = bool(verdict and not verdict.missing) and all(map(_is_removal, every))
     found = []
-    every = list(grouped(report))
     for cause in every:
         ids = {one.id for one in cause.results}
         is_shared = any(one.id in ids for other in every if other is not cause for one in other.results)
         culprits = [one for one in proven if ids.intersection(one.failures)]
-        new = dict.fromkeys(one.key for one in successors(cause.results, changes))
-        objection = Objection(
-            _with_cause_first(_with_test(cause)), topic_of(cause), _remedy(cause), culprits, list(new)
-        )
-        found.append(replace(objection, shares_an_id=is_shared))
-    return found
+        objection = Objection(_with_cause_first(_with_test(cause)), topic_of(cause), _remedy(cause), culprits)
+        found.append(replace(objection, shares_an_id=is_shared, is_to_confirm=works))
+    return _with_symptoms(found)
 
 
-def grouped(report: RunReport) -> Iterator[Failure]:
-    """Yield a report's failures by cause. Many lost facts share one."""
+def grouped(report: RunReport, unmerged: Sequence[Result] = ()) -> Iterator[Failure]:
+    """Yield a report's failures by cause. Many lost facts share one. `unmerged` are the results behind them."""
     results = failed_results(report)
     facts = {one.id: one for one in results if one.kind == FACT and one.differences}
-    yield from causes(replace(report, failures=tuple(one for one in results if one.id not in facts)))
+    for cause in causes(replace(report, failures=tuple(one for one in results if one.id not in facts))):
+        yield _with_other_items(cause, unmerged)
     for line, differences in by_line(news.differences_of(facts.values())).items():
-        lost = tuple(facts[one.result().id] for one in differences)
-        tests = tuple(test for test in report.tests if test.bad and any(test.nodeid in one.tests for one in lost))
-        details = "\n".join(one.details for one in lost if one.differences[0]["group"] == JOB_SPECS)
-        yield Failure(line, details, tests=tests, results=lost)
+        lost = tuple(dict.fromkeys(one.result().id for one in differences))
+        own = tuple(facts[id] for id in lost)
+        tests = tuple(test for test in report.tests if test.bad and any(test.nodeid in one.tests for one in own))
+        details = "\n".join(one.details for one in own if one.differences[0]["group"] == JOB_SPECS)
+        yield Failure(line, details, tests=tests, results=own)
 
 
-def successors(failures: Sequence[Result], changes: Sequence[Difference]) -> list[Difference]:
-    """List the facts that are new in a section from which as many are gone, since they may be the same ones."""
-    gone = [one for one in news.differences_of(failures) if one.new is None]
-    places = {(one.group, one.section) for one in gone}
-    new = [one for one in changes if one.old is None and (one.group, one.section) in places]
-    return new if len(new) <= len(gone) else []
+def _with_other_items(cause: Failure, unmerged: Sequence[Result]) -> Failure:
+    """Add the sentences that merging has dropped, if they are about further items, as another index of a resource."""
+    parts = list(cause.parts or [cause.sentence])
+    for result in (one for one in cause.results if not one.is_fatal):
+        own = [one for one in unmerged if one.id == result.id and set(one.values) <= set(result.values)]
+        told = {Item(value).text for one in own if one.cause == result.cause for value in one.masked_values}
+        for one in own:
+            items = {Item(value).text for value in one.masked_values}
+            if not items <= told and not any(one.cause in part for part in parts):
+                parts.append(one.cause)
+            told |= items
+    return replace(cause, sentence="; ".join(parts), parts=tuple(parts)) if parts[1:] else cause
+
+
+def _is_removal(cause: Failure) -> bool:
+    """Return whether a failure only says that something is no longer set, granted or there."""
+    if not (cause.results and all(one.kind == FACT and one.differences for one in cause.results)):
+        return False
+    return all(map(is_removal, news.differences_of(cause.results)))
+
+
+def _with_symptoms(found: Sequence[Objection]) -> list[Objection]:
+    """Move each failure below the loss that has caused it, and put such losses first."""
+    symptoms: dict[int, list[Objection]] = {}
+    places = {result.id: at for at, one in enumerate(found) for result in one.cause.results if not result.caused_by}
+    for at, one in enumerate(found):
+        parents = [next((places[id] for id in result.caused_by if id in places), at) for result in one.cause.results]
+        parent = parents[0] if len(set(parents)) == 1 else at
+        symptoms.setdefault(parent, []).extend([one] if parent != at else [])
+    causes_first = sorted(symptoms, key=lambda at: (not symptoms[at], at))
+    return [replace(found[at], symptoms=symptoms[at]) for at in causes_first]
 
 
 def topic_of(cause: Failure) -> str:

@@ -13,7 +13,7 @@ from nomad_testkit.nightly.differences import IMAGE_FILES, PACKAGES
 
 
 class Origin(IntEnum):
-    """In the order of the closing. If several have seen one edit, the first one tells it."""
+    """In the order of the closing."""
 
     AGENT_VERSION = auto()
     OTHER_VERSION = auto()

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.nightly.night import ExampleRun, Night, Review
 from nomad_testkit.nightly.output.cause_first import cause_first
+from nomad_testkit.nightly.output.caveats import NOT_COMPARED
 from nomad_testkit.nightly.output.objections import grouped, topic_of
+from nomad_testkit.nightly.output.remarks import accepted_causes
+from nomad_testkit.nightly.output.summary import ExampleSummary
 from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import shortened
-from nomad_testkit.report.closing import listed, of_example
+from nomad_testkit.report.closing import Remark, listed, of_example
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.screen import LONGEST
 from nomad_testkit.results.result import Result
@@ -32,18 +35,30 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
         yield f"left to the night: {', '.join(left)}, since {why}"
 
 
-def change_lines(review: Review) -> list[str]:
-    """List why the AMI was built, what could not be compared, and what only the branch accepts."""
-    by_reason: dict[str, list[str]] = {}
-    for one in review.change.added_acceptances:
-        by_reason.setdefault(one.reason, []).append(of_example(one.example, one.subject))
-    lines = [f"not compared: {line}" for line in review.change.not_compared]
+def change_lines(review: Review, examples: Sequence[ExampleSummary]) -> Iterator[str]:
+    """Yield why everything was tested, and what only the branch accepts."""
+    change, plan = review.change, examples[0].run.plan
+    if reasons := listed(change.build_reasons, _WIDTH):
+        has_template = plan is None or bool(plan.recipes)
+        yield redact(f"called for a build: {reasons}" if has_template else f"all suites ran because of {reasons}")
     if review.is_revert:
-        lines.append(f"not compared: {review.base}, since the branch only undoes changes that no night has shipped")
-    if reasons := review.change.build_reasons:
-        lines.insert(0, f"called for a build: {listed(reasons, _WIDTH)}")
-    lines += [f"the branch accepts: {'; '.join(subjects)} ({reason})" for reason, subjects in by_reason.items()]
-    return [redact(line) for line in (*lines, *(f"the branch waives: {line}" for line in review.change.added_waivers))]
+        yield f"not compared: {review.base}, since the branch only undoes changes that no night has shipped"
+    used = set()
+    for example in examples:
+        for cause, why in accepted_causes(example, change.added_acceptances.__contains__):
+            yield of_example(example.name, f"the branch accepts: {cause.sentence} ({redact(why)})")
+        used |= {one for _, some in (example.run.verdict.covered if example.run.verdict else ()) for one in some}
+    for one in change.added_acceptances:
+        if one not in used:  # tonight has no such failure
+            values = "; ".join(one.values or ())
+            yield redact(of_example(one.example, f"the branch accepts: {one.subject}: {values} ({one.reason})"))
+    yield from (redact(f"the branch waives: {line}") for line in change.added_waivers)
+
+
+def not_compared(review: Review) -> list[Remark]:
+    """List the inputs that the base shares with the branch, since git does not have their earlier values."""
+    topic, lines = "inputs that git does not have", review.change.not_compared
+    return [Remark(NOT_COMPARED, redact(line), topic, is_known=review.version is not None) for line in lines]
 
 
 def without_effect(night: Night) -> Iterator[str]:
@@ -60,8 +75,7 @@ def without_effect(night: Night) -> Iterator[str]:
 
 def inherited_failures(example: ExampleRun) -> list[Result]:
     """List the failures that only pass because the base has them too."""
-    pairs = example.verdict.accepted if example.verdict else ()
-    return [result for result, acceptances in pairs if all(one.is_inherited for one in acceptances)]
+    return example.verdict.inherited if example.verdict else []
 
 
 def left_to_night(example: ExampleRun) -> list[str]:

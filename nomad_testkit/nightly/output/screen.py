@@ -10,11 +10,13 @@ from pathlib import Path
 from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.bundled_suites import ROLLOUT, module_named
 from nomad_testkit.events import Progress
+from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.nightly.output.cause_first import cause_first
 from nomad_testkit.nightly.request import write_artifact
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import of_example
+from nomad_testkit.report.github import inert
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
@@ -48,12 +50,16 @@ class Screen:
 
     def say(self, line: str) -> None:
         """Show a line."""
-        self._terminal(line)
+        self._terminal(inert(with_users_paths(line)))
         self._write(line)
 
     def step(self, name: str, what: str) -> None:
         """Show that a step begins, with the time since the night's start."""
         self.say(f"{time.monotonic() - self._began:4.0f} s  {name:9} {printable(what)}")
+
+    def waiting(self, line: str) -> None:
+        """Show what a session has been waiting for."""
+        self.step("waiting", shortened(line.removeprefix("waiting "), _LONGEST))
 
     def failures(self, example: str, failures: Sequence[Result]) -> None:
         """Show those of an example's failures that were not shown yet."""
@@ -75,7 +81,7 @@ class Screen:
     def output(self, text: str) -> None:
         """Log what another process has printed."""
         if self._verbose:
-            self._terminal(text)
+            self._terminal(inert(with_users_paths(text)))
         self._write(text)
 
     def _write(self, text: str) -> None:

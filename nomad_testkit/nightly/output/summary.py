@@ -13,19 +13,20 @@ from nomad_testkit.downloads.source_images.mapping import source_lines
 from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
 from nomad_testkit.events import JobEvent
 from nomad_testkit.files.formats import this_release
+from nomad_testkit.files.scratch import shown_path
 from nomad_testkit.nightly.night import ExampleRun, Night, Step
 from nomad_testkit.nightly.request import Places
+from nomad_testkit.nightly.revisions.build import has_stand_in
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import causes, failed_results
 from nomad_testkit.report.model import ExampleRow, RunOutcome, RunReport
 from nomad_testkit.report.origin import origin
 from nomad_testkit.results.acceptances import accept_command
-from nomad_testkit.results.result import FAILED, JOB, PASSED, STEP, TEST, Result
+from nomad_testkit.results.result import FAILED, JOB, PASSED, STEP, Result
 from nomad_testkit.results.verdict import Verdict
 from nomad_testkit.runs.substituted import stored_substitutions
 from nomad_testkit.scenarios.jobs.outcome import FAILS
 from nomad_testkit.substitutions import stand_in_warnings
-from nomad_testkit.targets.embedded.imported import images_path
 from nomad_testkit.targets.embedded.source_images import cited
 
 _OF_ONE_SIDE = re.compile(
@@ -126,7 +127,7 @@ def _session_report(run: ExampleRun) -> RunReport:
         0.0,
         settings=tuple(run.project.settings.in_force()) if run.project else (),
         software={"nomad_testkit": this_release()},
-        origin=origin(os.environ, Path.cwd()),
+        origin=run.origin or origin(os.environ, Path.cwd()),
         substitutions=tuple(stored_substitutions(run.places.folder)),
     )
 
@@ -167,30 +168,27 @@ def _of_step(step: Step, places: Places) -> StepFailure:
 
 
 def _stand_ins(night: Night, report: RunReport) -> list[str]:
+    if night.is_interrupted or _has_passed_on_it(night):
+        return []
     found = night.first.investigation
     explained = {id for one in found.proven for id in one.failures} if found else set()
     suspects = [one for one in failed_results(report) if one.id not in explained and _may_be_of_image(one)]
-    may_be_image = not all(_has_worked_on_it(one, night.first, report) for one in suspects)
     has_failed_build = any(isinstance(step.error, PackerError) for step in night.failed_steps)
-    if night.is_interrupted or not (may_be_image or has_failed_build):
-        return []
-    return stand_in_warnings(report.substitutions)
+    return stand_in_warnings(report.substitutions) if suspects or has_failed_build else []
+
+
+def _has_passed_on_it(night: Night) -> bool:
+    """Return whether the earlier version had the same stand-in; the real image may be missing only tonight."""
+    run = night.first
+    if night.trusts_stand_in:
+        return True
+    has_passed = any(one.outcome == PASSED for one in run.start.baseline.results)
+    return has_passed and (not run.candidate.is_on_stand_in or has_stand_in(run.start.amis.values()))
 
 
 def _may_be_of_image(failure: Result) -> bool:
     """A loss is a difference from a night on the same stand-in, and no plan looks into an image."""
     return not (failure.is_loss or failure.is_of_plan or failure.kind == STEP)
-
-
-def _has_worked_on_it(failure: Result, run: ExampleRun, report: RunReport) -> bool:
-    """Return whether the job, or else the tests, of a failure have passed on a stand-in in the earlier version."""
-    of_start = [line for ami in run.start.amis.values() for line in stored_substitutions(images_path() / ami)]
-    if run.candidate.is_on_stand_in and not stand_in_warnings(of_start):  # the real image is only missing tonight
-        return False
-    passed = {(one.kind, one.subject) for one in run.start.baseline.results if one.outcome != FAILED}
-    if failure.kind == JOB:
-        return (JOB, failure.subject) in passed
-    return any((TEST, test.subject) in passed for test in report.tests if test.nodeid in failure.tests)
 
 
 def _each_once(substitutions: Sequence[str], old_amis: Collection[str]) -> tuple[str, ...]:
@@ -226,7 +224,7 @@ def _table(night: Night) -> list[ExampleRow]:
 def _row(example: ExampleRun, folder: Path) -> ExampleRow:
     steps = [step for step in example.steps if step.name not in ("build", "keep")]  # these are shared
     seconds = round(sum(step.seconds for step in steps), 1)
-    row = ExampleRow(example.name or folder.resolve().name, os.path.relpath(folder), "not judged", "", seconds, "")
+    row = ExampleRow(example.name or folder.resolve().name, shown_path(folder), "not judged", "", seconds, "")
     if not (example.verdict or any(step.error for step in steps)):
         return row
     found = causes(_of_first(Night(replace(example, steps=steps))).report)

@@ -31,7 +31,7 @@ def suite_record(report: RunReport, results: Sequence[Result] = ()) -> Record:
 
 def with_suites(cluster: Record, suites: Record) -> Record:
     """Add what the suites have shown to the record of a cluster."""
-    return replace(cluster, groups={**cluster.groups, **suites.groups}, results=suites.results)
+    return replace(cluster, groups={**cluster.groups, **suites.groups}, results=suites.results, caveats=suites.caveats)
 
 
 def suites_in(record: Record) -> Record | None:
@@ -42,7 +42,8 @@ def suites_in(record: Record) -> Record | None:
     # Release 0.6 stored no results, but each job's row among the statuses.
     jobs = [Result(JOB, name, PASSED) for name, row in sections.get(JOBS, {}).items() if row == "works"]
     pages = {name: status for name, status in sections.get(JOBS, {}).items() if isinstance(status, int)}
-    return Record({SUITES: Group({**sections, JOBS: pages})}, results=(*record.results, *jobs))
+    groups = {SUITES: Group({**sections, JOBS: pages})}
+    return Record(groups, results=(*record.results, *jobs), caveats=record.caveats)
 
 
 def as_text(suites: Record, inputs: Inputs | None = None, rows: Mapping[str, tuple[str, str]] | None = None) -> str:

@@ -197,6 +197,10 @@ def test_the_terminal_has_a_few_changes_and_the_files_have_all(nights: Nights) -
     nights.files = tuple(FileChange(f"/etc/file{number}", "changed") for number in range(30))
     Path("infra/main.tf").write_text(MAIN.replace("= 1", "= 2"))
     result = call("nightly", "--target", "aws")
-    assert (result.exit_code, "and 27 more" in result.stdout, "file29" in result.stdout) == (0, True, False)
+    assert (result.exit_code, "changed: 30 files of the AMI" in result.stdout, "file29" in result.stdout) == (
+        0,
+        True,
+        False,
+    )
     assert "the default of the variable size 1 -> 2" in result.stdout
     assert all("/etc/file29" in Path("nomad-artifacts", name).read_text() for name in ("report.html", "night.json"))

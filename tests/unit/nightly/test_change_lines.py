@@ -1,4 +1,4 @@
-"""One line for each edit, however many views have seen it."""
+"""Each change is printed or counted, and differences share an entry only if they are about the same thing."""
 
 import subprocess
 from dataclasses import replace
@@ -12,8 +12,9 @@ from nomad_testkit.amis.inspection.contents import File
 from nomad_testkit.baseline.difference import Difference, lines
 from nomad_testkit.baseline.record import CONFIGURATION, JOB_SPECS, THE_AMI, Value
 from nomad_testkit.baseline.views.permissions import compare_roles, statement_lines
+from nomad_testkit.baseline.views.resources import compare_resources
 from nomad_testkit.files.git.edited_lines import published_lines
-from nomad_testkit.nightly.output.changes import change_lines
+from nomad_testkit.nightly.output.changes import changes_of
 
 GROUPS = ("clients", "servers")
 TEMPLATE = "module.{}.aws_launch_template.this"
@@ -35,103 +36,95 @@ def default(name: str, old: str, new: str) -> Difference:
     return seen("interface of the root module", f"the default of the variable {name}", old, new, CONFIGURATION)
 
 
-EDITS = {
-    "Nomad 1.11.2 -> 1.11.3": [
-        *(seen("config nomad", "Version", "1.11.2", "1.11.3", group) for group in GROUPS),
-        seen("node", "attr.nomad.version", "1.11.2", "1.11.3"),
-        seen("metrics nomad", "nomad.new", None, True),
-        file("/usr/local/bin/nomad", True, True, "binary or large, 1 -> 2 bytes"),
-        default("release", '"1.11.2"', '"1.11.3"'),
-    ],
-    "package chrony is new: 4.3": [
-        seen("packages", "chrony", None, "4.3", THE_AMI),
-        replace(file("/usr/lib/systemd/system/chrony.service", None, True, "+ Type=forking"), package="chrony"),
-        file("/etc/systemd/system/multi-user.target.wants/chrony.service", None, True, "link to it"),
-        seen("units", "chrony.service", None, True),
-    ],
-    "clients: gc_interval 1m -> 5m": [
-        seen("config nomad", "Client.GCInterval", 1, 5, sentence="gc_interval 1m -> 5m"),
-        file("/etc/nomad.d/gc.hcl", None, True, "mode 644", "+ client {", '+ gc_interval = "5m"', "+ }"),
-    ],
-    "clients, servers: user data: removed `systemctl restart log-export`": [
-        resource(TEMPLATE.format(group), "a part of user_data", ["systemctl restart log-export"], None)
-        for group in GROUPS
-    ],
-    "job docs added": [
-        seen("job docs", "the job", None, True, JOB_SPECS, sentence="job docs added"),
-    ],
-    "clients: tcp 9100 is now allowed from 10.2.0.0/16": [
-        seen("ingress", "access", None, "tcp 9100", sentence="tcp 9100 is now allowed from 10.2.0.0/16"),
-        resource("aws_security_group.a", "ingress", None, ["{cidr_blocks=10.2.0.0/16 from_port=9100 to_port=9100}"]),
-    ],
-    "clients: the role now allows s3:ListBucket on *": [
-        seen("role", "s3:ListBucket", None, "allowed on *", sentence="the role now allows s3:ListBucket on *"),
-        resource("aws_iam_role_policy.a", "the resource", None, True, "policy = {Action=s3:ListBucket Resource=*}"),
-    ],
-    "clients, servers: tidy.timer is now active": [
-        *(seen("units", "tidy.timer", None, True, group) for group in GROUPS),
-        file("/etc/systemd/system/tidy.timer", None, True, "+ OnActiveSec=1h"),
-    ],
-    "/etc/systemd/system/nomad.service: LimitNOFILE 4096 -> 8192": [
-        file("/etc/systemd/system/nomad.service", True, True, "- LimitNOFILE=4096", "+ LimitNOFILE=8192"),
-        seen("limits nomad", "limit of open files", 4096, 8192),
-        seen("task exec", "limit of open files", 4096, 8192),
-    ],
-    "/opt/run-consul: added `TimeoutSec=300s`": [
-        file("/opt/run-consul", True, True, "+ TimeoutSec=300s"),
-        seen("unit consul", "TimeoutSec", None, "300s"),
-    ],
-    "3 resources have new addresses, such as aws_eip.a[0]": [
-        resource(f"aws_eip.{name}[0]", "its address", f"aws_eip.{name}", f"aws_eip.{name}[0]") for name in "abc"
-    ],
-    "clients, servers: instance_type t3.small -> t3.large": [
-        *(resource(TEMPLATE.format(group), "instance_type", "t3.small", "t3.large") for group in GROUPS),
-        seen("node", "attr.platform.aws.instance-type", "t3.small", "t3.large"),
-    ],
-    "web: tag: Stop: propagate false -> true": [
-        resource("aws_autoscaling_group.web", "tag", ["{key=Stop propagate=false}"], ["{key=Stop propagate=true}"]),
-    ],
-    "aws_elb.web: health_check: target HTTP:80/ -> HTTP:80/up": [
-        resource("aws_elb.web", "health_check", ["{interval=5 target=HTTP:80/}"], ["{interval=5 target=HTTP:80/up}"]),
-        seen("balancers", "health check of port 80", "HTTP:80/, failing after 10 s", "HTTP:80/up, failing after 10 s"),
-    ],
-    "the default of the variable retries 4096 -> 8192": [default("retries", "4096", "8192")],
-    "the output arn of the module group is new": [
-        seen("interface of the module group", "the output arn", None, True, CONFIGURATION),
-        seen("outputs", "module.clients.arn", None, "set", CONFIGURATION),
-    ],
+def shown(*differences: Difference) -> list[str]:
+    return [line for one in changes_of(differences) for line in (one.title, *(f"  {line}" for line in one.lines))]
+
+
+def rendered(address: str, old: list[str], new: list[str]) -> list[Difference]:
+    before, now = ({f"resource {address}": {"user_data": lines}} for lines in (old, new))
+    return [Difference(CONFIGURATION, section, **one._asdict()) for section, one in compare_resources(before, now)]
+
+
+ENTRIES = {
+    "version": (
+        [
+            *(seen("config nomad", "Version", "1.11.2", "1.11.3", group) for group in GROUPS),
+            *(seen("metrics nomad", name, True, None, "servers", package="nomad") for name in ("a", "b")),
+        ],
+        ["clients, servers: Nomad 1.11.2 -> 1.11.3, with 2 further differences in the report"],
+    ),
+    "package": (
+        [
+            seen("packages", "chrony", None, "4.3", THE_AMI),
+            replace(file("/usr/lib/systemd/system/chrony.service", None, True, "+ Type=forking"), package="chrony"),
+        ],
+        ["package chrony is new: 4.3, with 1 further difference in the report"],
+    ),
+    "user data keeps its braces": (
+        [
+            one
+            for group in GROUPS
+            for one in rendered(TEMPLATE.format(group), ["umask 022", "a", "B=up"], ["umask 027", "a", "B={bucket}"])
+        ],
+        [
+            "module.clients.aws_launch_template.this, module.servers.aws_launch_template.this: user_data",
+            *("  - umask 022", "  + umask 027", "  - B=up", "  + B={bucket}"),
+        ],
+    ),
+    "hidden lines": (
+        [
+            file("/opt/tool", True, True, "+ set -e", *["+ (hidden)"] * 2),
+            file("/etc/app.conf", True, True, "+ (hidden)"),
+        ],
+        ["/opt/tool", "  + set -e", "  + (hidden)", "  + (hidden)", "/etc/app.conf", "  + (hidden)"],
+    ),
+    "a unit and its file": (
+        [
+            file("/etc/systemd/system/tidy.timer", None, True, "+ OnActiveSec=1h"),
+            seen("units", "tidy.timer", None, True),
+        ],
+        [
+            "tidy.timer",
+            *("  clients: tidy.timer is now active", "  /etc/systemd/system/tidy.timer is new", "    + OnActiveSec=1h"),
+        ],
+    ),
+    "equal values are no identity": (
+        [seen("limits nomad", "limit of open files", 4096, 8192), default("limit", "4096", "8192")],
+        ["the default of the variable limit 4096 -> 8192", "clients: the limit of open files of nomad 4096 -> 8192"],
+    ),
+    "a job": (
+        [seen("job api", key, 1, 2, JOB_SPECS, sentence=f"job api: {key} 1 -> 2") for key in ("count", "cpu")],
+        ["job api", "  count 1 -> 2", "  cpu 1 -> 2"],
+    ),
+    "moves": (
+        [resource(f"aws_eip.{name}", "its address", "aws_eip.old", f"aws_eip.{name}") for name in "abc"],
+        [
+            "3 resources have new addresses",
+            *(f"  aws_eip.{name}: its address aws_eip.old -> aws_eip.{name}" for name in "abc"),
+        ],
+    ),
 }
 
 
-@pytest.mark.parametrize("line", EDITS)
-def test_one_edit_is_one_line(line: str) -> None:
-    assert list(change_lines(EDITS[line], [], GROUPS)) == [line]
+@pytest.mark.parametrize("case", ENTRIES)
+def test_entry(case: str) -> None:
+    differences, expected = ENTRIES[case]
+    assert shown(*differences) == expected
 
 
-def test_no_edit_hides_another_and_what_reaches_the_hosts_comes_first() -> None:
-    changes = [one for some in EDITS.values() for one in some]
-    found = list(change_lines(sorted(changes, key=lambda one: one.group), [], GROUPS))
-    assert found == list(EDITS)
+def test_no_entry_hides_another() -> None:
+    every = [one for differences, _ in ENTRIES.values() for one in differences]
+    assert sorted(shown(*every)) == sorted(line for _, expected in ENTRIES.values() for line in expected)
 
 
-def test_a_loss_tells_only_its_own_part_of_the_user_data() -> None:
-    old = """echo '{"enabled":true,"max_kill_timeout":"10m","node_pool":"apps"}' > role.json"""
-    new = old.replace('"max_kill_timeout":"10m",', "")
-    change = resource(TEMPLATE.format("clients"), "a part of user_data", [old], [new, "swapoff -a"])
-    loss = Difference("clients", "config nomad", "a", "10m", "30s", True, sentence="max_kill_timeout is unset: 10m")
-    assert list(change_lines([change], [loss], GROUPS)) == ["clients: user data: added `swapoff -a`"]
-
-
-@pytest.mark.parametrize(
-    ("sentence", "change"),
-    [
-        ("/etc/a.conf is now group-writable (0644 -> 0664)", file("/etc/a.conf", True, True, "mode 644 -> 664")),
-        ("BUCKET in /etc/a is now empty", resource("aws_instance.a", "user_data", ["BUCKET=up"], ["BUCKET="])),
-    ],
-)
-def test_a_loss_is_no_change_too(sentence: str, change: Difference) -> None:
-    loss = Difference("clients", "settings", "a", True, None, True, sentence=sentence)
-    assert list(change_lines([change], [loss], GROUPS)) == []
+def test_two_prefixes_are_two_names() -> None:
+    old, new = (
+        {"statements": statement_lines([{"Statement": {**ALLOW, "Resource": f"{prefix}<time of b.c>/*"}}], str)}
+        for prefix in ("uploads", "files")
+    )
+    (line, *_) = lines([Difference("clients", "role", **one._asdict()) for one in compare_roles(old, new)])
+    assert "on uploads<" in line
+    assert "on files<" in line
 
 
 ALLOW = {"Effect": "Allow", "Action": ["s3:Get", "s3:Put"], "Resource": "up/*"}

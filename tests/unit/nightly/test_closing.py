@@ -16,6 +16,7 @@ from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.repository import traced
 from nomad_testkit.nightly.night import Night
+from nomad_testkit.nightly.output.caveats import caveats_of, key_of
 from nomad_testkit.nightly.output.files import write_outputs
 from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.session import launcher
@@ -65,10 +66,9 @@ def red_night() -> Night:
 
 def test_a_red_night_says_everything_once_and_in_order() -> None:
     assert closing_lines(red_night()) == [
-        "failed: 1 failure and 1 regression: 1 unit, 1 check; it must not ship",
+        "failed: 1 failure and 1 regression: 1 unit, 1 check; 2 changes to read; it must not ship",
         "tested: ami-2 at commit bbbbbbb against the last good ami-1 at commit aaaaaaa",
         "regression: old.service is no longer active on clients",
-        "   new there: new.service",
         "   culprit: main.tf:3 (uncommitted)",
         "     - unit = <old>",
         f"   to accept it: nomad-testkit accept {GONE.id} --reason TEXT",
@@ -77,6 +77,7 @@ def test_a_red_night_says_everything_once_and_in_order() -> None:
         f"   to accept it: nomad-testkit accept {defect('dns').id} --reason TEXT",
         "accepted failure: it leaks (Known.)",
         "changed: clients: nomad's Client.GCInterval 1 min -> 90 s",
+        "changed: clients: new.service is now active",
         "audit: 1 new warning: swap-on; 1 known warning",
         "not tested: a for b",
         "report: out/report.html",
@@ -139,14 +140,64 @@ def test_a_stand_in_is_blamed_only_for_what_an_image_can_cause(failure: Result, 
 
 
 @pytest.mark.parametrize(
-    ("job", "is_new_stand_in", "is_blamed"), [("api", False, False), ("new", False, True), ("api", True, True)]
+    ("job", "is_new_stand_in", "is_blamed"), [("api", False, False), ("new", False, False), ("api", True, True)]
 )
-def test_a_stand_in_is_not_blamed_for_what_worked_on_it(job: str, is_new_stand_in: bool, is_blamed: bool) -> None:
+def test_a_stand_in_on_which_the_start_has_passed_is_not_blamed(
+    job: str, is_new_stand_in: bool, is_blamed: bool
+) -> None:
     night = night_with(Result(JOB, job, FAILED, "it crashes"), substituted=of_stand_in("Debian"))
     earlier = Baseline(suites=Record({}, results=[Result(JOB, "api", PASSED)]))
     night.first.start = replace(night.first.start, baseline=earlier)
     night.first.candidate = replace(night.first.candidate, is_on_stand_in=is_new_stand_in)
     assert any(line.startswith("this failed on a stand-in") for line in closing_lines(night)) == is_blamed
+
+
+REMOVED = Difference("clients", "ingress", "access from 10.200.0.0/16", "tcp 22", None, is_loss=True).result()
+OPENED = Difference("clients", "ingress", "access from 0.0.0.0/0", None, "tcp 22", is_loss=True).result()
+SICK = Difference("clients", "node", "driver docker is healthy", True, False, is_loss=True).result()
+
+
+@pytest.mark.parametrize(
+    ("others", "label"),
+    [((), "to confirm"), ((GONE,), "to confirm"), ((OPENED,), "regression"), ((SICK,), "regression")],
+)
+def test_a_removal_is_to_confirm_while_all_else_works(others: Sequence[Result], label: str) -> None:
+    night = night_with(REMOVED, *others)
+    assert f"{label}: {REMOVED.cause}" in closing_lines(night)
+    assert (night.passed, REMOVED.id in [one["id"] for one in facts(night)["losses"]]) == (False, True)
+    assert f"accepted regression: {REMOVED.cause} (Known.)" in closing_lines(night_with(accepted=[REMOVED]))
+
+
+def test_a_green_headline_counts_the_changes() -> None:
+    assert closing_lines(night_with(NEW))[0].startswith("passed: nothing broke in 1 test; 1 change to read")
+
+
+def test_a_cause_comes_first_and_its_symptoms_below_it() -> None:
+    unplaced = Result(JOB, "api", FAILED, "api cannot be placed", values=("unplaced",), caused_by=(SICK.id,))
+    lines = closing_lines(night_with(defect("dns"), unplaced, SICK))
+    assert lines[0].startswith("failed: 1 failure and 1 regression")
+    assert lines[2:4] == [f"regression: {SICK.cause}", "   so: api cannot be placed"]
+
+
+def test_caveats_that_the_start_had_take_one_line() -> None:
+    def lines_after(*known: str) -> list[str]:
+        night = with_report(night_with(), substitutions=("a: b", "c: d", "e: f"))
+        every = caveats_of(night.first, night.first.report)
+        earlier = Record({}, caveats=[key_of(one) for one in every if one.topic in known])
+        night.first.start = replace(night.first.start, baseline=Baseline(suites=earlier))
+        return [line for line in closing_lines(night) if line.startswith("not tested")]
+
+    assert lines_after("a", "e") == ["not tested: c: d", "not tested, as before: a, e (2 in the report)"]
+
+
+def test_no_line_is_a_command_for_a_runner(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("GITHUB_ACTIONS", "true")
+    for name in ("GITHUB_STEP_SUMMARY", "GITHUB_OUTPUT"):
+        monkeypatch.delenv(name, raising=False)
+    night, said = night_with(defect("a", "it prints ##[error]no")), list[str]()
+    write_outputs(night, said.append)
+    for lines in (said, closing_lines(night)):
+        assert ("[error]no" in "".join(lines), "##[" in "".join(lines)) == (True, False)
 
 
 def with_report(night: Night, **fields: Any) -> Night:

@@ -57,12 +57,12 @@ def differences(old: Jobs, new: Jobs) -> list[Difference]:
         (job({}), job({}, count=0), "count 1 -> 0"),
         (job(service()), job(service("api-internal")), "service api -> api-internal"),
         (job({}), job(service()), "service api added"),
-        (job(service(Tags=["a", "b"])), job(service(Tags=["b"])), "service api: tags a removed"),
+        (job(service(Tags=["a", "b"])), job(service(Tags=["b"])), "service api: tags: removed `a`"),
         (job({"Env": {"LEGACY_MODE": "off"}}), job({}), "env LEGACY_MODE removed"),
         (job({}), job({"KillTimeout": 300 * SECOND}), "kill_timeout set to 5m"),
         (job({"Resources": {"MemoryMB": 64}}), job({"Resources": {"MemoryMB": 96}}), "memory 64 -> 96"),
         (job({"Config": {"image": "a:3f9a1c2b"}}), job({"Config": {"image": "a:2"}}), "config image a:3f9a1c2b -> a:2"),
-        (job(template("a\nport 1")), job(template("a\nport 2")), "template x: data port 1 -> port 2"),
+        (job(template("a\nport 1")), job(template("a\nport 2")), "template x: data: removed `port 1`; added `port 2`"),
         (job({"Env": {"A": "x"}}, is_public=False), job({"Env": {"A": "y"}}, is_public=False), "env A changed"),
         (job({"Env": {"A": "x"}}, is_public=False), job({"Env": {"A": "x"}}), ""),
         (job(template("a", Uid=-1, Perms="0644")), job(template("a", Once=False)), ""),
@@ -70,7 +70,7 @@ def differences(old: Jobs, new: Jobs) -> list[Difference]:
     ],
 )
 def test_an_edit_is_one_change(old: Facts, new: Facts, sentence: str) -> None:
-    found = [(one.sentence, one.is_loss) for one in differences({"job api": old}, {"job api": new})]
+    found = [(str(one).removeprefix("jobs: "), one.is_loss) for one in differences({"job api": old}, {"job api": new})]
     assert found == ([(f"job api: {sentence}", False)] if sentence else [])
 
 

@@ -155,7 +155,7 @@ def fact(old: Value, new: Value) -> list[Result]:
 
 def ports(old: str, new: str, peer: str = "10.200.0.0/16") -> list[Result]:
     deltas = compare_ports({peer: old.split(",")}, {peer: new.split(",")}, is_inbound=True)
-    return [Difference("web", "ingress", *one).result() for one in deltas if one.is_loss]
+    return [Difference("web", "ingress", **one._asdict()).result() for one in deltas if one.is_loss]
 
 
 def world(old: str, new: str) -> list[Result]:
@@ -166,7 +166,11 @@ def role(old: str, new: str) -> list[Result]:
     def policy(resources: str) -> dict[str, Value]:
         return {"a": [json.dumps({"Effect": "Allow", "Action": "s3:GetObject", "Resource": one}) for one in resources]}
 
-    return [Difference("web", ROLE, *one).result() for one in compare_roles(policy(old), policy(new)) if one.is_loss]
+    return [
+        Difference("web", ROLE, **one._asdict()).result()
+        for one in compare_roles(policy(old), policy(new))
+        if one.is_loss
+    ]
 
 
 @pytest.mark.parametrize(
@@ -202,7 +206,7 @@ def test_an_accepted_condition_covers_no_narrower_network() -> None:
         grant = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "a"}
         limited = {**grant, "Condition": {"IpAddress": {"aws:SourceIp": block}}}
         deltas = compare_roles({"a": [json.dumps(grant)]}, {"a": [json.dumps(limited)]})
-        return [Difference("web", ROLE, *one).result() for one in deltas]
+        return [Difference("web", ROLE, **one._asdict()).result() for one in deltas]
 
     assert [covers(limited_to("10.0.0.0/16"), limited_to(f"10.0.0.0/{bits}")) for bits in (16, 24)] == [True, False]
 
