@@ -74,6 +74,17 @@ def stand_ins_first() -> Iterator[None]:
             raise
 
 
+@contextmanager
+def stand_ins_excused() -> Iterator[None]:
+    """Undo `stand_ins_first`, for a stand-in on which an earlier version has worked."""
+    try:
+        yield
+    except TestkitError as error:
+        if _OF_STAND_IN in str(error):
+            error.args = ("\n".join(line for line in str(error).split("\n") if not line.endswith(_OF_STAND_IN)),)
+        raise
+
+
 def unused_image(ami: str) -> str:
     """Return the line for an image under test that a deployment did not use."""
     return f"the image under test, {ami}, is not tested: the configuration chose other AMIs for all its resources"

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts
-from nomad_testkit.audit.findings import Finding, Report
+from nomad_testkit.audit.findings import Finding, Report, without_sizes
 from nomad_testkit.audit.judge import judge
 from nomad_testkit.audit.observe import observe, observe_image
 from nomad_testkit.audit.rule import NotChecked, Rule, registered, rule
@@ -47,7 +47,10 @@ _all_rules = rules
 
 def audit(cluster: Cluster, rules: Sequence[Rule] | None = None) -> Report:
     """Observe a cluster once, and judge it by some rules; by default all. A rule that raises is an error of its own."""
-    return judge(observe(cluster), _all_rules() if rules is None else rules)
+    report = judge(observe(cluster), _all_rules() if rules is None else rules)
+    if cluster.example is None or not cluster.example._resizes("nomad_servers"):
+        return report
+    return without_sizes(report, {host.name for host in cluster.nomad_servers})
 
 
 def audit_image(host: Host, target: Target | None = None) -> Report:

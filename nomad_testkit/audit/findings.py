@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field
+from collections.abc import Mapping, Set
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal
 
 Severity = Literal["error", "warning"]
 """An error is proven, and never intended. A warning can be intended, or is not confirmed."""
+
+_OF_THE_SIZE = ("single-server", "even-voters")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,3 +39,11 @@ class Report:
     """Why a rule could not look, by its id. A rule that could look at some hosts may have findings too."""
     passed: tuple[str, ...] = ()
     """The ids of the rules that looked everywhere and found nothing."""
+
+
+def without_sizes(report: Report, resized: Set[str]) -> Report:
+    """Leave out what only the number of some servers causes, since a run has chosen that, and not the team."""
+    caused = [one for one in report.findings if one.rule in _OF_THE_SIZE and resized >= set(one.hosts)]
+    findings = tuple(one for one in report.findings if one not in caused)
+    passed = sorted({one.rule for one in caused} - {one.rule for one in findings})
+    return replace(report, findings=findings, passed=(*report.passed, *passed))

@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import os
 import shutil
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from nomad_testkit.errors import Requirement
+
+_FULL, _INTERVAL = 8 * 2**20, 0.1
 
 
 def nearest_existing(path: Path) -> Path:
@@ -29,3 +34,27 @@ def writable_folder(what: str, path: Path, variable: str) -> Requirement:
     if existing.is_dir() and os.access(existing, os.W_OK):
         return Requirement.met(what, str(path))
     return Requirement(what, f"set {variable} to another folder", where=f"{path} cannot be written")
+
+
+@contextmanager
+def full_among(folders: Sequence[Path]) -> Iterator[Callable[[], list[Path]]]:
+    """Yield a function that lists the folders whose disk has been full. A clean-up soon hides that, so keep looking."""
+    full: dict[Path, None] = {}
+    is_over = threading.Event()
+
+    def look() -> list[Path]:
+        for folder in folders:
+            with suppress(OSError):
+                if free_bytes(folder) < _FULL:
+                    full[folder] = None
+        return list(full)
+
+    def watch() -> None:
+        while not is_over.wait(_INTERVAL):
+            look()
+
+    threading.Thread(target=watch, name="watch disks", daemon=True).start()
+    try:
+        yield look
+    finally:
+        is_over.set()

@@ -6,6 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.baseline.record import CONFIG, FINDINGS, kind_of
+from nomad_testkit.baseline.sources.agents import VERSION
 from nomad_testkit.bundled_suites import BOOT, ROLLOUT, UPGRADE
 from nomad_testkit.nightly.job_changes import JobChanges
 from nomad_testkit.nightly.night import ExampleRun
@@ -30,7 +32,7 @@ def judge_example(example: ExampleRun) -> Verdict:
     results = [*results_of(report.tests), *of_problems(report), *example.results]
     results += _of_the_session(example.candidate, report, results)
     jobs = JobChanges.between(start.baseline.file, example.places.baseline)
-    results += _of_the_baseline(example.places, start, report, jobs)
+    results += _of_the_baseline(example.places, start, report, jobs, has_newcomer=_has_newcomer(results))
     deleted = jobs.deleted(start.commit, earlier, results)
     earlier = jobs.still_expected(earlier, deleted)
     results = jobs.with_removals(results, deleted)
@@ -83,7 +85,9 @@ def _of_the_session(candidate: Revision, report: RunReport, results: Sequence[Re
     return [Result(STEP, subject, FAILED, cause, is_fatal=True) for subject, cause in causes.items()]
 
 
-def _of_the_baseline(places: Places, start: Revision, report: RunReport, jobs: JobChanges) -> Iterator[Result]:
+def _of_the_baseline(
+    places: Places, start: Revision, report: RunReport, jobs: JobChanges, *, has_newcomer: bool
+) -> Iterator[Result]:
     """Yield the differences that no test can see, since they are in what the tests report."""
     if start.exists and start.baseline.file is None and places.baseline.exists():
         # A night that replaces the last good one without a comparison would make its losses the new baseline.
@@ -96,7 +100,14 @@ def _of_the_baseline(places: Places, start: Revision, report: RunReport, jobs: J
         has_run_all &= not left_suites(report)
         for one in compare(start.baseline.suites, suite_record(report)).differences:
             if one.new is not None or has_run_all:
-                yield jobs.worded(one).result()
+                stays_a_warning = has_newcomer and one.section == FINDINGS and one.old is None
+                yield jobs.worded(replace(one, is_loss=one.is_loss and not stays_a_warning)).result()
+
+
+def _has_newcomer(results: Sequence[Result]) -> bool:
+    """Return whether the cluster has a new group, or a group a new agent."""
+    added = [fields for one in results for fields in one.differences if fields["old"] is None]
+    return any((kind_of(one["section"]), one["key"]) in (("hosts", "the group"), (CONFIG, VERSION)) for one in added)
 
 
 def why_no_rollout(example: ExampleRun) -> str:

@@ -9,10 +9,10 @@ import pytest
 
 from nomad_testkit.baseline.record import REACH
 from nomad_testkit.bundled_suites import ROLLOUT
-from nomad_testkit.errors import causes_of
+from nomad_testkit.errors import causes_of, headline
 from nomad_testkit.events import CheckEvent, Event, JobEvent
 from nomad_testkit.plugin import topologies
-from nomad_testkit.plugin.baseline_hooks import acceptances_of, baseline_of, suite_losses
+from nomad_testkit.plugin.baseline_hooks import acceptances_of, baseline_of, earlier_names, suite_losses
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import shared_failure
 from nomad_testkit.plugin.night_request import request_of
@@ -20,9 +20,9 @@ from nomad_testkit.plugin.planning import subject_of
 from nomad_testkit.plugin.session import RESULTS, is_night, note_results
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.acceptances import Accepted, accepting, receipts_in, unspent, utc_today
-from nomad_testkit.results.of_errors import failures_of
+from nomad_testkit.results.of_errors import failures_of, is_own_defect
 from nomad_testkit.results.of_events import of_check, of_job
-from nomad_testkit.results.result import DEFECT, ERROR, FACT, FAILED, FINDING, Result
+from nomad_testkit.results.result import DEFECT, ERROR, FACT, FAILED, FINDING, STEP, Result
 from nomad_testkit.results.values import located, places_of
 
 _NO_CLUSTER = ("test_it_forms", "test_it_boots_and_joins")
@@ -75,6 +75,10 @@ def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
     # The report gives a failed deployment to all tests that needed it. That of a rollout is of the old version.
     if shared_failure(error) is not None and module != ROLLOUT.name:
         return []
+    if module and is_own_defect(error):
+        cause = f"nomad_testkit itself has failed in {item.name}, with {type(error).__name__}: {headline(error)}"
+        remedy = "This is no fault of your change. Please report it, with the report's traceback."
+        return [Result(STEP, "nomad_testkit", FAILED, cause, remedy, is_fatal=True)]
     place = "the teardown" if call.when == "teardown" else subject_of(item)
     failures = failures_of(error, place)
     # Any other error, such as a lost connection, has stopped these tests too.
@@ -116,7 +120,7 @@ def _located(item: pytest.Item, result: Result) -> Result:
     cluster = cluster_of(item)
     if not isinstance(cluster, Cluster):
         return result
-    places = places_of(asdict(cluster.roles))
+    places = places_of(asdict(cluster.roles), earlier_names(item.config, cluster))
     for host in cluster.hosts:
         group = host.instance.group
         places[host.name] = places.setdefault(group, group)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import re
+import sysconfig
+import traceback
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from pathlib import Path
 from typing import TypeVar
 
 from nomad_testkit.errors import Cause, TestkitError, causes_of, full_message, headline, wrapped_errors
@@ -26,6 +29,16 @@ _MASKED_IN_0_7 = re.compile(r"<\d|#, |\d\.\d|\d{5}")
 _OF_CHECKS = ("check-failed", "action-failed")
 _UNSPECIFIC = (*_OF_CHECKS, "broken", "fixture-failed", "pre-script", "test-failed", "timeout")
 """The kinds of causes that say where something failed, and not how."""
+_OF_MISTAKES = (
+    ArithmeticError,
+    AttributeError,
+    LookupError,
+    NameError,
+    RuntimeError,
+    StopIteration,
+    TypeError,
+    ValueError,
+)
 _RULES = {"task-restarted": "kill-mode", "agent-not-restarted": "no-restart"}
 """The audit rule that predicts each kind of cause."""
 
@@ -58,6 +71,15 @@ def from_cause(cause: Cause, seen: str) -> Result:
 def is_unspecific(result: Result) -> bool:
     """Return whether a defect's subject says where something failed, and not how."""
     return result.kind == DEFECT and result.subject.partition(": ")[0] in _UNSPECIFIC
+
+
+def is_own_defect(error: BaseException) -> bool:
+    """Return whether an error is that of a mistake in a program, and no code of the user was on its way."""
+    if not isinstance(error, _OF_MISTAKES) or type(error).__module__ != "builtins":
+        return False
+    ours = [Path(__file__).parents[1], *(Path(sysconfig.get_path(name)) for name in ("stdlib", "purelib", "platlib"))]
+    files = [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return all(file.startswith("<") or any(map(Path(file).is_relative_to, ours)) for file in files)
 
 
 def failures_of(error: BaseException, place: str) -> list[Result]:

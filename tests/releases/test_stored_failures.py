@@ -87,6 +87,25 @@ RETIRED["0.8"] = {
         ("/run/trial", "set -e", "status {}", "what a host needs to boot ({})"), (1, "it was in the imitated task")
     ),
     "compare it with the documented requirements; {}": (1, "it was a remedy of the imitated task"),
+    "{}; its console ends with:": (1, "it was in the error of a deployment, which cannot be accepted"),
+    **dict.fromkeys(
+        (
+            "a hidden value in `{}` changed",
+            "added `{}`",
+            "added {} to {}",
+            "removed `{}`",
+            "removed {} from {}",
+            "added",
+            "removed",
+        ),
+        (1, "it paraphrased the lines of a change, which fails nothing"),
+    ),
+    r"(?:units|host|timers|versions|programs|settings|writers|role|(?:image )?files[\w ]*): (.+)": (
+        1,
+        "it has one more",
+    ),
+    "environment {}": (1, "it is a heading in a host's output, which is now put together"),
+    "needs a host in service: the health check passes on the hosts, but AWS is slower": (1, "it was no failure"),
 }
 RETIRED_KINDS = {"Difference(the configuration, {}, {})": "its key is passed by name; `configurations` pins its ids"}
 """For a pinned kind, why no acceptance needs it."""

@@ -28,6 +28,7 @@ from nomad_testkit.files.private import replace_private
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.runs.run import Run, state_path
 from nomad_testkit.runs.tags import IMAGE
+from nomad_testkit.targets.embedded.damage import note_contents
 from nomad_testkit.targets.embedded.shared_files import share_files
 
 if TYPE_CHECKING:
@@ -171,6 +172,7 @@ def store(image: ImportedImage, folder: Path, progress: Progress) -> None:
     Raise UsageError if the name of an imported image is taken.
     """
     share_files(folder / ROOT, sorted(images_path().glob(f"ami-*/{ROOT}")))
+    note_contents(folder / ROOT)
     (folder / _FACTS).write_text(json.dumps(numbered(asdict(image))))
     with FileLock(images_path(), create=False).holding("another process to name its image"):
         if not (image.run_id or image.build):  # another process may have taken the name meanwhile
