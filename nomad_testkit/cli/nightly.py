@@ -95,6 +95,7 @@ def run_and_exit(
     from nomad_testkit.nightly.output.summary import summarize
     from nomad_testkit.nightly.request import Request
     from nomad_testkit.nightly.steps import run_night
+    from nomad_testkit.report.github import inert
     from nomad_testkit.report.screen import screen_lines
 
     request = Request(name, suites, given, pytest_options, expect_last_good, as_json, culprit_seconds, verbose, base)
@@ -107,7 +108,7 @@ def run_and_exit(
     # Scripts read an error on standard error. A terminal that shows the closing has it there.
     if not (sys.stderr.isatty() and (as_json or sys.stdout.isatty())):
         for error in errors:
-            say(f"Error: {redact(with_own_options(full_message(error)))}")
+            say(inert(f"Error: {redact(with_own_options(full_message(error)))}"))
     if as_json:
         say(closing)
     answer(facts_of(summary), closing, as_json=as_json)

@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from functools import cached_property
 
+from nomad_testkit.amis.keep import last_good
+from nomad_testkit.errors import TestkitError
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.output.files import begin_outputs
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import validated
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.review.fingerprint import Fingerprint
-from nomad_testkit.nightly.review.remembering import is_of_working_tree, todays_fingerprint, version_of
+from nomad_testkit.nightly.review.fingerprint import Fingerprint, fingerprint_of
+from nomad_testkit.nightly.review.reach import BASELINE
+from nomad_testkit.nightly.review.remembering import is_of_its_files, version_of
 from nomad_testkit.nightly.review.reverts import note_night
 from nomad_testkit.nightly.revisions.keep import delete_earlier, update_own_baseline
 from nomad_testkit.nightly.revisions.last_good import last_good_night
 from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.store import Store
+from nomad_testkit.nightly.snapshot import Checkout
 from nomad_testkit.settings import Settings
 
 
@@ -27,6 +32,7 @@ class Mode(ABC):
 
     def __init__(self, night: Night, screen: Screen) -> None:
         self.night, self.request, self.screen = night, night.first.request, screen
+        self.checkout: Checkout | None = None
 
     @cached_property
     def store(self) -> Store:
@@ -64,17 +70,23 @@ class Mode(ABC):
         night.may_write = may_write
         night.warnings += remove_plain_text(self.nights, settings)
 
-    def check(self, example: ExampleRun) -> None:  # noqa: B027 - it is optional
-        """Finish the preflight of an example."""
+    @abstractmethod
+    def read_inputs(self) -> None:
+        """Decide which examples are tested, and move into a snapshot of the checkout."""
 
-    def _validate(self, example: ExampleRun) -> None:
+    def check(self, example: ExampleRun) -> None:
+        """Let Terraform validate an example, before a build takes minutes."""
         example.plan = validated(*example.planned, self.screen.detail)
 
-    @abstractmethod
-    def read_inputs(self) -> Mapping[str, str]:
-        """Decide which examples are tested, and return the AMIs that spare a build."""
+    def reusable_amis(self) -> Mapping[str, str]:
+        """Return the AMIs that spare a build."""
+        return {}
 
-    def provide_start(self) -> None:  # noqa: B027 - as above
+    def proven_amis(self) -> Collection[str]:
+        """Return the AMIs with which the start has passed, as far as that is known before the build."""
+        return [ami.ami_id for ami in last_good(self.store.earlier)]
+
+    def provide_start(self) -> None:  # noqa: B027 - it is optional
         """Do what the starts of all examples need."""
 
     @abstractmethod
@@ -97,14 +109,19 @@ class NightMode(Mode):
 
     _fingerprint: Fingerprint | None = None
 
-    def check(self, example: ExampleRun) -> None:
-        """Let Terraform validate it, before a build takes minutes."""
-        self._validate(example)
-
-    def read_inputs(self) -> Mapping[str, str]:
+    def read_inputs(self) -> None:
         """Test and build everything: packages change without a commit."""
-        self._fingerprint = todays_fingerprint(self.night)
-        return {}
+        with self.night.first.step("preflight"):
+            self.checkout = Checkout(self.night)
+            self._fingerprint = self._todays_fingerprint()
+            self.checkout.enter_snapshot()
+
+    def _todays_fingerprint(self) -> Fingerprint | None:
+        """Return None if git cannot tell, which only costs a review its shortcut."""
+        with suppress(TestkitError, OSError):
+            if self.checkout and (repository := self.checkout.repository):
+                return fingerprint_of(repository, repository.working_tree(), self.request)
+        return None
 
     def start(self, example: ExampleRun) -> Revision:
         """Return the last good night, unless the user has named another start."""
@@ -112,13 +129,13 @@ class NightMode(Mode):
 
     def keep(self) -> None:
         """Update the repository's baseline, and delete the earlier nights."""
-        night = self.night
-        is_reusable = self._fingerprint and is_of_working_tree(night, self._fingerprint)
+        night, fingerprint = self.night, self._fingerprint
         for example in night.examples if night.is_releasable else ():
             with night.only_warning("the repository's baseline is not updated"):
-                update_own_baseline(example, self.screen.say)
+                if update_own_baseline(example, self.screen.say) and fingerprint:
+                    fingerprint = {**fingerprint, BASELINE: (self._todays_fingerprint() or fingerprint)[BASELINE]}
         with night.only_warning("no review can reuse these results"):
-            if is_reusable and (fingerprint := todays_fingerprint(night)):  # now with the new baseline
+            if fingerprint and is_of_its_files(night):
                 is_whole = not any(one.judged[1].missing for one in night.examples)
                 self.nights.versions.add(version_of(night, fingerprint, with_findings=is_whole))
         with night.only_warning("earlier nights are not all deleted"):

@@ -20,7 +20,7 @@ from nomad_testkit.nightly.revisions.revision import Failures, Revision
 from nomad_testkit.nightly.revisions.versions import Version
 from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.redaction import redact
-from nomad_testkit.report.model import RunReport
+from nomad_testkit.report.model import Origin, RunReport
 from nomad_testkit.results.acceptances import Accepted, inherited
 from nomad_testkit.results.result import Result
 from nomad_testkit.results.verdict import Verdict
@@ -63,6 +63,8 @@ class ExampleRun:
     no_rollout: str = ""
     """Why no rollout was rehearsed."""
     investigation: Investigation | None = None
+    origin: Origin | None = None
+    """The commit of the snapshot."""
 
     def read_project(self) -> Project:
         """Read its settings, which decide its places. Raise UsageError."""
@@ -96,16 +98,18 @@ class ExampleRun:
 
     @contextmanager
     def step(self, name: str) -> Iterator[Step]:
-        """Record the time of a block, and the error that ends it."""
-        step = Step(name, time.time())
-        self.steps.append(step)
+        """Record the time of a block, and the error that ends it. A step may have several blocks."""
+        began = time.time()
+        step = next((one for one in self.steps if one.name == name), None)
+        if step is None:
+            self.steps.append(step := Step(name, began))
         try:
             yield step
         except BaseException as error:
             step.error = error
             raise
         finally:
-            step.seconds = time.time() - step.began
+            step.seconds += time.time() - began
 
 
 @dataclass
@@ -134,6 +138,8 @@ class Night:
     warnings: list[str] = field(default_factory=list)
     may_write: bool = True
     """Whether the files of the verdict are this night's to replace."""
+    trusts_stand_in: bool = False
+    """Whether an earlier version has passed with an AMI that was built on a stand-in."""
     is_final: bool = False
     """Whether nothing can change its verdict any more."""
     resources: ExitStack = field(default_factory=ExitStack)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 from nomad_testkit.errors import TestkitError
@@ -9,6 +10,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.culprit.of_night import investigate
 from nomad_testkit.nightly.differences import find_differences
+from nomad_testkit.nightly.machine import require_room, require_whole_amis, room_watched
 from nomad_testkit.nightly.mode import Mode, NightMode
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.output.files import clear_verdict, write_outputs, write_so_far
@@ -18,13 +20,14 @@ from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.nightly.review.base_night import BaseMode
 from nomad_testkit.nightly.review.mode import ReviewMode
 from nomad_testkit.nightly.revisions.baselines import find_baseline
-from nomad_testkit.nightly.revisions.build import build_candidate, note_versions, row_candidate
+from nomad_testkit.nightly.revisions.build import build_candidate, has_stand_in, note_versions, row_candidate
 from nomad_testkit.nightly.revisions.keep import commit_night
 from nomad_testkit.nightly.rows import new_row, require_first_example, row_plan
 from nomad_testkit.nightly.session.suites import run_suites
 from nomad_testkit.nightly.verdict import judge_example, why_no_rollout
 from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
 from nomad_testkit.results.result import PASSED, TEST, Result
+from nomad_testkit.substitutions import stand_ins_excused
 
 
 def run_night(request: Request, progress: Progress) -> Night:
@@ -53,14 +56,15 @@ def _mode_of(request: Request) -> type[Mode]:
 
 def _run_steps(night: Night, mode: Mode, screen: Screen) -> None:
     _preflight(night, mode, screen)
-    reused = mode.read_inputs()
+    mode.read_inputs()
     if not night.touched:
         night.is_final = True
         return
+    for example in night.touched:
+        with example.step("preflight"):
+            mode.check(example)
     try:
-        with night.first.step("build"):
-            mode.store.read_earlier(night.first.planned[1])
-            night.first.candidate = build_candidate(night.first, reused, mode.store, screen)
+        _build(night, mode, screen)
         mode.provide_start()
         for example in night.touched:
             _test(night, example, mode, screen)
@@ -68,6 +72,8 @@ def _run_steps(night: Night, mode: Mode, screen: Screen) -> None:
         for example in reversed(night.examples):  # without a verdict, nobody needs what was built
             mode.store.discard(example.candidate, example.name)
         raise
+    if mode.checkout:
+        night.touched[0].results += mode.checkout.changed_inputs()
     for example in night.touched:
         _judge(example, mode, screen)
     _search(night, screen)
@@ -87,7 +93,7 @@ def _preflight(night: Night, mode: Mode, screen: Screen) -> None:
             night.warnings.append(EVERY_LOSS_WARNING)
         screen.step("preflight", "checking the settings and the configuration")
         first.plan = preflight(project, suites, screen.say)
-        mode.check(first)
+        require_room(first)
     if set(suites) != {"ami"}:  # which needs no example, and releases nothing
         night.rows = [new_row(first.request, project, line) for line in project.settings.more_examples]
     for row in night.rows:
@@ -96,7 +102,15 @@ def _preflight(night: Night, mode: Mode, screen: Screen) -> None:
             project = row.read_project()
             clear_verdict(row)
             row.plan = row_plan(project, first.plan, suites, screen.say)
-            mode.check(row)
+
+
+def _build(night: Night, mode: Mode, screen: Screen) -> None:
+    first = night.first
+    with first.step("build"), room_watched(first):
+        mode.store.read_earlier(first.planned[1])
+        night.trusts_stand_in = bool(first.planned[1].recipes) and has_stand_in(mode.proven_amis())
+        with stand_ins_excused() if night.trusts_stand_in else nullcontext():
+            first.candidate = build_candidate(first, mode.reusable_amis(), mode.store, screen)
 
 
 def _test(night: Night, example: ExampleRun, mode: Mode, screen: Screen) -> None:
@@ -106,8 +120,9 @@ def _test(night: Night, example: ExampleRun, mode: Mode, screen: Screen) -> None
             example.candidate = row_candidate(example, night.first.candidate, mode.store)
     with example.step("baseline"):
         start = mode.start(example)
+        require_whole_amis(replace(example, start=start))
         example.start = replace(start, baseline=find_baseline(example, start, mode.nights, screen))
-    with example.step("suites"):
+    with example.step("suites"), room_watched(example):
         screen.step("suites", "launching the hosts")
         example.tested = run_suites(example, screen)
         example.tested.require_verdict()

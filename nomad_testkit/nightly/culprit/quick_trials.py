@@ -167,7 +167,7 @@ class QuickTrials:
             if self.start.baseline.file and self.tonight:
                 old = read_record(self.start.baseline.file)
                 roles = {name: group.roles for name, group in {**old.groups, **self.tonight.groups}.items()}
-                new = Record({}, views=views_without_hosts(run, target, roles))
+                new = Record({}, views=views_without_hosts(run, target, roles), identities=self.tonight.identities)
                 results += [one.result() for one in compare_views(old, new).losses]
             if plans_again and (workspace := Workspace.load(run.folder)):
                 with running_again(workspace, run.run_id, target, {}) as runner:

@@ -34,8 +34,6 @@ class Workspace:
     """A directory for the mixes and the files of trials, beside the stored AMIs."""
 
     folder: Path
-    lifeline: int
-    """While a process has this descriptor, the directory stays."""
     is_embedded: bool
     """If so, AMIs can be mixed, and a killed session leaves no host behind."""
     progress: Progress
@@ -67,7 +65,6 @@ class Workspace:
                 log=log,
                 seconds=seconds,
                 may_kill=self.is_embedded,
-                inherited=[self.lifeline],
             )
             if tested.interrupted:
                 raise KeyboardInterrupt
@@ -89,7 +86,7 @@ def _without_verdict(output: str) -> Ended:
 def workspace(target: str, progress: Progress, request: SessionRequest | None = None) -> Iterator[Workspace]:
     """Create a workspace that is removed however this process ends. Raise TestkitError."""
     try:
-        with imported.new_folder() as folder, removed_if_orphaned(folder) as lifeline:
-            yield Workspace(folder.resolve(), lifeline, target == "embedded", progress, request or SessionRequest())
+        with imported.new_folder() as folder, removed_if_orphaned(folder):
+            yield Workspace(folder.resolve(), target == "embedded", progress, request or SessionRequest())
     except OSError as error:
         raise TestkitError(str(error)) from error

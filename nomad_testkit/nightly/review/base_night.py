@@ -46,7 +46,13 @@ class BaseMode(Mode):
     def _take_turn(self, settings: Settings) -> None:
         """The review holds the lock."""
 
-    def read_inputs(self) -> Mapping[str, str]:
+    def read_inputs(self) -> None:
+        """Its checkout is a copy already."""
+
+    def check(self, example: ExampleRun) -> None:
+        """The deployment validates it."""
+
+    def reusable_amis(self) -> Mapping[str, str]:
         """Return the AMIs that the review has found."""
         return self.request.reused
 

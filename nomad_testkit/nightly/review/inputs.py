@@ -31,6 +31,7 @@ class Change:
     added_waivers: Sequence[str]
     has_same_tests: bool
     """Whether the settings are the same, and only the template or Terraform names each changed file."""
+    base_has_settings: bool
 
     @classmethod
     def since(cls, commit: str, repository: Repository, request: Request) -> Change:
@@ -62,6 +63,7 @@ class Change:
             added_acceptances=[one for one in new.acceptances if one not in accepted],
             added_waivers=[line for line in _waivers(new) if line not in waived],
             has_same_tests=not (keys or ACCEPTANCES in parts) and all(some and TESTS not in some for some in readers),
+            base_has_settings=old.has_own_settings,
         )
 
     @property

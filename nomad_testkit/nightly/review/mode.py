@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from pathlib import Path
 
+from nomad_testkit.amis.keep import last_good
+from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.baseline.record import Record, write_record
 from nomad_testkit.bundled_suites import ROLLOUT, UPGRADE
 from nomad_testkit.errors import TestkitError, UsageError, errors_as
 from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.mode import Mode
-from nomad_testkit.nightly.night import ExampleRun, Review
+from nomad_testkit.nightly.night import ExampleRun, Night, Review
 from nomad_testkit.nightly.output.files import begin_outputs
+from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.base_night import run_base_night
 from nomad_testkit.nightly.review.inputs import Change
 from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
 from nomad_testkit.nightly.review.mistyped import is_mistyped, refuse_unusable
 from nomad_testkit.nightly.review.reach import TEMPLATE
-from nomad_testkit.nightly.review.remembering import is_of_working_tree, version_of
+from nomad_testkit.nightly.review.remembering import is_of_its_files, version_of
 from nomad_testkit.nightly.review.reverts import RedNight, only_undoes, red_night_before
 from nomad_testkit.nightly.review.tree import Repository
 from nomad_testkit.nightly.revisions.last_good import last_good_night
@@ -28,6 +32,8 @@ from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.revisions.suite_record import suites_in
 from nomad_testkit.nightly.revisions.versions import Version, amis_for, tested_version
 from nomad_testkit.nightly.session.suites import roll_start
+from nomad_testkit.nightly.snapshot import Checkout
+from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.results import results_of
@@ -35,6 +41,8 @@ from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.verdict import judge
 from nomad_testkit.scenarios.rollout.next_hosts import NEXT_HOST
+from nomad_testkit.targets.embedded.damage import damage_of
+from nomad_testkit.targets.embedded.imported import ROOT, images_path
 
 
 class ReviewMode(Mode):
@@ -44,6 +52,10 @@ class ReviewMode(Mode):
     _repository: Repository
     _review: Review
     _red: RedNight | None = None
+
+    def __init__(self, night: Night, screen: Screen) -> None:
+        super().__init__(night, screen)
+        self._damage: dict[str, str] = {}
 
     def begin(self) -> Project:
         """Take over the files of the last verdict, unless the command is mistyped."""
@@ -62,28 +74,47 @@ class ReviewMode(Mode):
         begin_outputs(night, self.screen)
         return project
 
-    def read_inputs(self) -> Mapping[str, str]:
-        """Test only the examples that have changed, and build only if the template's inputs are new."""
+    def read_inputs(self) -> None:
+        """Test only the examples that have changed."""
         night = self.night
         with night.first.step("change"):
+            self.checkout = checkout = Checkout(night)
+            self._base = merge_base(Path.cwd(), self.request.base or "")  # another night may have kept this one waiting
             with self._reading():
-                self._repository = Repository(self._base.top, [one.planned for one in night.examples])
+                self._repository = checkout.repository or Repository(checkout.top, [e.planned for e in night.examples])
                 change = Change.since(self._base.commit, self._repository, self.request)
             review = self._review = night.review = Review(self._base, change)
             for example in night.examples:
                 example.is_untouched = not change.touches(example.name)
-            if not night.touched:
-                return {}
-            versions = self._versions()
-            review.version = tested_version(change.of_base, versions)
-            if not (review.version and change.is_only_terraform):  # else the deployment comes next, and does that
-                for example in night.touched:
-                    self._validate(example)
-            return amis_for(change.of_branch, [review.version, *versions] if review.version else versions)
+            if night.touched:
+                review.base = self._base = replace(self._base, top=checkout.enter_snapshot())
+                review.version = tested_version(change.of_base, self._versions())
+
+    def check(self, example: ExampleRun) -> None:
+        """Validate it, unless the deployment comes next, and does that."""
+        if not (self._review.version and self._review.change.is_only_terraform):
+            super().check(example)
+
+    def reusable_amis(self) -> Mapping[str, str]:
+        """Build only if the template's inputs are new."""
+        versions, of_base = self._versions(), self._review.version
+        return amis_for(self._review.change.of_branch, [of_base, *versions] if of_base else versions)
+
+    def proven_amis(self) -> Collection[str]:
+        """Return those of the base, or else of the last good night."""
+        of_nights = [ami.ami_id for ami in last_good(self.nights.amis.every())]
+        return self._review.version.amis.values() if self._review.version else of_nights
 
     def _versions(self) -> list[Version]:
         amis = [ami.ami_id for store in (self.nights, self.store) for ami in store.amis.every()]
-        return self.nights.versions.usable(amis)
+        return self.nights.versions.usable(list(filter(self._is_whole, amis)))
+
+    def _is_whole(self, ami: str) -> bool:
+        if ami not in self._damage:
+            self._damage[ami] = damage_of(images_path() / ami / ROOT)
+            if self._damage[ami]:
+                self.night.warnings.append(f"{self._damage[ami]}, so this review does not use it")
+        return not self._damage[ami]
 
     def provide_start(self) -> None:
         """Test the base, unless a night or a review has."""
@@ -121,7 +152,8 @@ class ReviewMode(Mode):
         review.version = tested_version(review.change.of_base, self._versions())
 
     def _check_out(self) -> Path:
-        top = self._repository.check_out(self._base.commit, self.night.scratch())
+        base, has_settings = self._base, self._review.change.base_has_settings
+        top = self._repository.check_out(base.commit, self.night.scratch(), base.top, has_own_settings=has_settings)
         for name, why in self._repository.unavailable.items():
             warning = f"the base is tested without the content of {name}: {why}"
             if warning not in self.night.warnings:
@@ -178,7 +210,7 @@ class ReviewMode(Mode):
         with example.step("attribution"):
             if any(test.reporter for test in example.report.tests):  # without a cluster, the review is red anyway
                 if not example.planned[1].versions:
-                    self._validate(example)  # an invalid configuration is bad input, as in a night
+                    super().check(example)  # an invalid configuration is bad input, as in a night
             # That session has today's settings, so they have to be the base's.
             elif _may_repeat_rollout(example) and self._review.change.has_same_tests:
                 self.screen.step("base", "repeating the rollout on it, to see whether the branch is the cause")
@@ -192,8 +224,9 @@ class ReviewMode(Mode):
         """Keep the AMIs of this review's two sides, and no configuration."""
         night, review = self.night, self._review
         with night.only_warning("no review can reuse these results"):
-            if is_of_working_tree(night, review.change.of_branch):
-                self.nights.versions.add(version_of(night, review.change.of_branch, with_findings=False))
+            if is_of_its_files(night):
+                is_whole = all(map(_has_run_all_suites, night.examples))
+                self.nights.versions.add(version_of(night, review.change.of_branch, with_findings=is_whole))
         needed = {*night.first.candidate.amis.values(), *night.first.planned[0].settings.var.values()}
         if review.version:
             needed.update(review.version.amis.values())
@@ -206,6 +239,13 @@ class ReviewMode(Mode):
 
     def _reading(self) -> AbstractContextManager[None]:
         return errors_as(TestkitError, f"the working tree cannot be compared with {self._base}", OSError)
+
+
+def _has_run_all_suites(example: ExampleRun) -> bool:
+    if example.verdict is None or example.verdict.missing:
+        return False
+    has_left_a_part = any(name == LEFT for test in example.report.tests for name, _ in test.properties)
+    return not (has_left_a_part or left_suites(example.report))
 
 
 def _configuration_in(top: Path, inputs: Inputs) -> Path | None:

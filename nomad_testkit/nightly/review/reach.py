@@ -59,7 +59,11 @@ class Reach:
 
     def enters(self, name: str) -> bool:
         """Return whether it names anything of a directory."""
-        return f"{self.top}/{name}" in self._parents or self.names(name)
+        return self.leads_to(name) or self.names(name)
+
+    def leads_to(self, name: str) -> bool:
+        """Return whether it names a path itself, or one below it."""
+        return f"{self.top}/{name}" in self._parents or self.names_itself(name)
 
     def add(self, paths: Iterable[Path | None], root: Path, cwd: Path, values: Iterable[str] = ()) -> None:
         """Add files, directories, globs and the values of variables, with all that they mention in turn."""
@@ -129,6 +133,8 @@ class Reach:
                     yield place
                 elif path.startswith("../") and os.path.isfile(place):  # noqa: PTH113 - never raises
                     self.outside.add(Path(place))
+                elif first in folders and re.match(r"\w", path) and os.path.exists(place):  # noqa: PTH110
+                    self.outside.add(Path(place))  # beside a template or module that is outside itself
 
     @cached_property
     def _globs(self) -> re.Pattern[str]:

@@ -2,36 +2,20 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from pathlib import Path
-
 from nomad_testkit.bundled_suites import ROLLOUT
-from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.git import repository_of
 from nomad_testkit.nightly.night import ExampleRun, Night
-from nomad_testkit.nightly.review.fingerprint import Fingerprint, fingerprint_of
-from nomad_testkit.nightly.review.tree import Repository
+from nomad_testkit.nightly.review.fingerprint import Fingerprint
 from nomad_testkit.nightly.revisions.keep import records_of
 from nomad_testkit.nightly.revisions.versions import Findings, Version
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.results.result import STEP, Result
 
 
-def todays_fingerprint(night: Night) -> Fingerprint | None:
-    """Return the checksums of the working tree; None if git cannot tell, which only costs a review its shortcut."""
-    with suppress(TestkitError, OSError):
-        if top := repository_of(Path.cwd()):
-            repository = Repository(top, [one.planned for one in night.examples])
-            return fingerprint_of(repository, repository.working_tree(), night.first.request)
-    return None
-
-
-def is_of_working_tree(night: Night, fingerprint: Fingerprint) -> bool:
-    """Return whether a night has tested the inputs with which it began, and nobody has edited them meanwhile."""
+def is_of_its_files(night: Night) -> bool:
+    """Return whether a night has tested just the files of its snapshot."""
     project, plan = night.first.planned
-    if plan.given and project.has_template:  # the AMI may be of any version
-        return False
-    return fingerprint == todays_fingerprint(night)
+    is_of_any_version = plan.given and project.has_template
+    return not (is_of_any_version or any(one.is_fatal for example in night.examples for one in example.results))
 
 
 def version_of(night: Night, fingerprint: Fingerprint, *, with_findings: bool) -> Version:
@@ -50,7 +34,7 @@ def _findings(example: ExampleRun) -> Findings:
     has_fixed_baseline = baseline is not None and baseline == example.planned[0].settings.baseline
     own = [
         one
-        for one in verdict.failures
+        for one in (*verdict.failures, *verdict.inherited)
         if one.kind != STEP and (has_fixed_baseline or not one.is_loss) and not _is_only_in(one, of_the_way)
     ]
     return Findings(record or suites, Inputs.read(copy) if copy else None, {one.id: one.values for one in own})

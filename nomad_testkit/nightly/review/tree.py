@@ -54,17 +54,17 @@ class Repository:
     """A project's checkout. Methods raise TestkitError and OSError."""
 
     def __init__(self, top: Path, examples: Sequence[tuple[Project, Plan]]) -> None:
-        self.top, self.project = top, examples[0][0]
-        self._index = _entries(git(top, "ls-files", "--stage", "-z"))
-        self.rule = Rule(top, examples, self._index)
+        self.top, self.project, self._here = top, examples[0][0], Path.cwd()
+        self.index = _entries(git(top, "ls-files", "--stage", "-z"))
+        self.rule, self._own = Rule(top, examples, self.index), own_outputs(self.project)
         self.unavailable: dict[str, str] = {}
         """The inputs that `check_out` could not write as the working tree has them, and why."""
-        self._ini_files = [*self.project.ini_files, Path.cwd() / OWN_INI]  # the branch may have deleted the last
+        self._ini_files = [*self.project.ini_files, self._here / OWN_INI]  # the branch may have deleted the last
         self._only_settings = {os.path.relpath(file, top) for file in self._ini_files if file.name not in _SHARED_INI}
 
     def working_tree(self) -> Tree:
         """Return what a commit of all changed and untracked inputs would have."""
-        files, names = dict(self._index), []
+        files, names = dict(self.index), []
         for name in self._may_differ():
             if self.rule.ignores(name) and not (self.parts_with(name) or self._accepted.fullmatch(name)):
                 continue
@@ -82,30 +82,30 @@ class Repository:
             options = ["-c", "core.splitIndex=false", "update-index", "--add", "--remove", "--info-only", "-z"]
             apart.git(*options, "--stdin", stdin="".join(f"{name}\0" for name in names))
             files |= _entries(apart.git("ls-files", "--stage", "-z"))
-        return Tree(files, _keys_of(self.project.ini_files), read_accepted(accepted_file(Path.cwd())))
+        return Tree(files, _keys_of(self.project.ini_files), read_accepted(accepted_file(self._here)))
 
     def at(self, commit: str, working: Tree | None = None) -> Tree:
         """Return the tree of a commit. The acceptances that it shares with the `working` tree are not read again."""
         files = _entries(git(self.top, "ls-tree", "-r", "-z", commit))
         with scratch_folder() as scratch:
+            clone = Clone(self.top).fetching_into(scratch)
 
             def earlier(file: Path) -> Path:
                 if not file.is_relative_to(self.top):
                     return file
                 name = os.path.relpath(file.resolve(), self.top)
                 if name in files:
-                    (scratch / file.name).write_text(git(self.top, "cat-file", "blob", f"{commit}:{name}"))
+                    (scratch / file.name).write_text(clone.git("cat-file", "blob", f"{commit}:{name}"))
                 return scratch / file.name
 
             keys: dict[str, object] = {}
             with suppress(UsageError):  # the branch may repair what cannot be read
                 keys = _keys_of(map(earlier, self._ini_files))
-        shared = {f"{self.top}/{name}" for name, _ in files.items() & working.files.items()} if working else set()
-        acceptances = [one for one in working.acceptances if str(one.file) in shared] if working else []
-        read = {str(one.file) for one in acceptances}
-        acceptances += self._acceptances_among(
-            {name: files[name] for name in files if f"{self.top}/{name}" not in read}
-        )
+            shared = {f"{self.top}/{name}" for name, _ in files.items() & working.files.items()} if working else set()
+            acceptances = [one for one in working.acceptances if str(one.file) in shared] if working else []
+            read = {str(one.file) for one in acceptances}
+            others = {name: files[name] for name in files if f"{self.top}/{name}" not in read}
+            acceptances += self._acceptances_among(clone, others)
         today = _keys_of(self.project.ini_files)
         if KEYS.keys().isdisjoint(keys) and not KEYS.keys().isdisjoint(today):
             today.pop(REVIEW_IGNORE, None)  # a branch cannot exempt its own files
@@ -137,23 +137,23 @@ class Repository:
                 todo += [f"{name}/{one}" for one in set(names) - _left_out(str(path), names)]
         return found
 
-    def check_out(self, commit: str, folder: Path) -> Path:
-        """Write a commit with all that git does not have for it into a directory, and return its top."""
+    def check_out(self, commit: str, folder: Path, snapshot: Path, *, has_own_settings: bool) -> Path:
+        """Write a commit into a directory, and return its top. What git does not have comes from a `snapshot`."""
         top = folder / self.top.name
-        written = check_out(self.top, commit, top)
+        written = check_out(snapshot, commit, top)
         list_decrypted(top, written.decrypted)  # it also marks the top, with a directory .git
         for path, why in written.unavailable.items():
             name = str(path.relative_to(top))
             if self.parts_with(name):
                 self.unavailable[name] = why
         borrowed = [self.top / name for name in self.ignored if not os.path.lexists(top / name)]
-        if not self.at(commit).has_own_settings:
+        if not has_own_settings:
             borrowed += [file for file in self.project.ini_files if file.is_relative_to(self.top)]
         for file in borrowed:
             copy = top / file.relative_to(self.top)
             if copy.resolve().is_relative_to(top):  # a link of that commit may lead anywhere
                 copy.parent.mkdir(parents=True, exist_ok=True)
-                shutil.copy2(file, copy)
+                shutil.copy2(snapshot / file.relative_to(self.top), copy)
         for neighbour in self.top.parent.iterdir():  # for settings such as ../secrets.tfvars
             if neighbour != self.top:
                 (folder / neighbour.name).symlink_to(neighbour)
@@ -161,19 +161,19 @@ class Repository:
 
     @cached_property
     def _accepted(self) -> re.Pattern[str]:
-        paths = (file := accepted_file(Path.cwd()), file.with_name(FOLDER))
+        paths = (file := accepted_file(self._here), file.with_name(FOLDER))
         name, folder = (re.escape(os.path.relpath(path.resolve(), self.top)) for path in paths)
         return re.compile(rf"{name}|{folder}/[^./][^/]*\.toml")
 
-    def _acceptances_among(self, files: Mapping[str, str]) -> Iterator[Accepted]:
+    def _acceptances_among(self, clone: Clone, files: Mapping[str, str]) -> Iterator[Accepted]:
         """Read a commit's acceptances with two calls of git, however many files they have."""
-        file, separator = accepted_file(Path.cwd()), secrets.token_hex()
+        file, separator = accepted_file(self._here), secrets.token_hex()
         if not file.is_relative_to(self.top):
             yield from read_accepted(file)
         ids = [f"{entry.split()[1]}\n" for name, entry in files.items() if self._accepted.fullmatch(name)]
-        sizes = git(self.top, "cat-file", "--batch-check=%(objectsize)", stdin="".join(ids)).splitlines()
+        sizes = clone.git("cat-file", "--batch-check=%(objectsize)", stdin="".join(ids)).splitlines()
         small = [id for id, size in zip(ids, sizes, strict=True) if size.isdigit() and int(size) <= MOST_BYTES]
-        for text in git(self.top, "cat-file", f"--batch={separator}", stdin="".join(small)).split(f"{separator}\n"):
+        for text in clone.git("cat-file", f"--batch={separator}", stdin="".join(small)).split(f"{separator}\n"):
             with suppress(UsageError):  # the branch may repair it
                 yield from parse_accepted(text.removesuffix("\n").encode(), file)
 
@@ -186,22 +186,22 @@ class Repository:
                 names.add(line[2:])
         return names | {name for name in self._others() if not LITTER.search(name) or self.rule.readers_of(name)}
 
-    @cached_property
-    def _own(self) -> list[Path]:
-        """What this run writes, also through a redirection of its output."""
-        places, outputs = self.project.places, (Path("/dev/stdout"), Path("/dev/stderr"))
-        paths = (self.project.settings.artifacts, places.artifacts, places.report, places.junit, *outputs)
-        return [path.resolve() for path in (*paths, self.project.settings.record, state_path(), Cache().root) if path]
-
     def _others(self, *options: str) -> Iterator[str]:
         """Yield the untracked files, without what tools and nights leave."""
-        own = tuple(f"{path}/" for path in self._own if not Path.cwd().is_relative_to(path))
+        own = tuple(f"{path}/" for path in self._own if not self._here.is_relative_to(path))
         is_left_over = cache(lambda folder: is_by_product(self.top, folder))
         for name in git(self.top, "ls-files", "--others", "--exclude-standard", "-z", *options).split("\0")[:-1]:
             if is_left_over(name.rpartition("/")[0] or name) or f"{self.top}/{name}/".startswith(own):
                 continue
             if self._accepted.fullmatch(name) or not is_by_product(self.top, name):
                 yield name.removesuffix("/")
+
+
+def own_outputs(project: Project) -> list[Path]:
+    """List what a run writes, also through a redirection of its output."""
+    places, streams = project.places, (Path("/dev/stdout"), Path("/dev/stderr"))
+    paths = (project.settings.artifacts, places.artifacts, places.report, places.junit, *streams)
+    return [path.resolve() for path in (*paths, project.settings.record, state_path(), Cache().root) if path]
 
 
 def _entries(listing: str) -> dict[str, str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from nomad_testkit.amis.keep import NightlyAmi
@@ -17,6 +17,7 @@ from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
 from nomad_testkit.substitutions import collected, stand_in_warnings
+from nomad_testkit.targets.embedded.imported import images_path
 
 
 def build_candidate(example: ExampleRun, reused: Mapping[str, str], store: Store, screen: Screen) -> Revision:
@@ -49,6 +50,11 @@ def build_candidate(example: ExampleRun, reused: Mapping[str, str], store: Store
     except BaseException:
         store.discard(Revision(built=built))
         raise
+
+
+def has_stand_in(amis: Iterable[str]) -> bool:
+    """Return whether one of some stored AMIs was built on an image that is not the team's."""
+    return any(stand_in_warnings(stored_substitutions(images_path() / ami)) for ami in amis)
 
 
 def row_candidate(example: ExampleRun, first: Revision, store: Store) -> Revision:

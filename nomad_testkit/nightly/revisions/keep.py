@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmi, last_good
 from nomad_testkit.baseline.record import THE_AMI, Record, read_record, write_record
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.files.scratch import users_path, with_users_paths
 from nomad_testkit.nightly.night import ExampleRun, Night
+from nomad_testkit.nightly.output.caveats import caveats_of, key_of
 from nomad_testkit.nightly.revisions.last_good import commit_of
 from nomad_testkit.nightly.revisions.store import Store, committed_baseline
 from nomad_testkit.nightly.revisions.suite_record import as_text, suite_record, with_suites
@@ -46,6 +49,7 @@ def records_of(example: ExampleRun) -> tuple[Record, Record | None]:
     """Return what the suites have shown, and the cluster's record with that added, if it has one."""
     report, verdict = example.judged
     suites, file = suite_record(report, verdict.remembered), example.places.baseline
+    suites = replace(suites, caveats=list(map(key_of, caveats_of(example, report))))
     return suites, with_suites(read_record(file), suites) if file.exists() else None
 
 
@@ -61,19 +65,24 @@ def _store(example: ExampleRun, store: Store, rows: Mapping[str, tuple[str, str]
     return as_text(suites, inputs, rows), commit_of(Path(str(project.settings.example)), inputs) if inputs else ""
 
 
-def update_own_baseline(example: ExampleRun, progress: Progress) -> None:
-    """Write a good night's record to the repository's file. Raise TestkitError."""
+def update_own_baseline(example: ExampleRun, progress: Progress) -> bool:
+    """Write a good night's record to the repository's file, and return whether it has. Raise TestkitError."""
     (project, _), (_, verdict) = example.planned, example.judged
     file = committed_baseline(project.settings)
     if not (file and project.places.baseline.exists()):
-        return
+        return False
     record = read_record(project.places.baseline)
     # Only for a difference: facts that are seen at times would change the file every night.
     differs = any(not fields["group"].startswith(THE_AMI) for one in verdict.results for fields in one.differences)
-    earlier = read_record(file) if file.exists() else None
-    if differs or earlier is None or (earlier.results, earlier.views.keys()) != (record.results, record.views.keys()):
-        write_record(record, file)
-        progress(f"wrote the baseline {file}; review and commit it")
+    if not differs and file.exists() and _outline(read_record(file)) == _outline(record):
+        return False
+    write_record(record, users_path(file))
+    progress(f"wrote the baseline {with_users_paths(str(file))}; review and commit it")
+    return True
+
+
+def _outline(record: Record) -> tuple[object, ...]:
+    return record.results, record.views.keys(), record.identities
 
 
 def delete_earlier(night: Night, store: Store) -> None:

@@ -22,6 +22,7 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.errors import DeployError, ExampleError, PackerError
+from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.nightly import preflight, steps
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.session import launcher, suites
@@ -353,8 +354,9 @@ def test_the_verdict_states_a_rollout_that_a_lost_cache_has_skipped(nights: Nigh
 
 def test_the_verdict_counts_the_jobs_that_are_judged(nights: Nights) -> None:
     nights.jobs = {"api": "works", "mail": "not judged"}
-    assert nights.night(True)["jobs"] == {"judged": 1, "total": 2}
     assert "not tested: 1 of 2 jobs: mail" in call("nightly", "--target", "aws").output
+    assert "not tested, as before: 1 of 2 jobs (1 in the report)" in call("nightly", "--target", "aws").output
+    assert nights.night(True)["jobs"] == {"judged": 1, "total": 2}
 
 
 def test_a_promoted_ami_is_the_last_good_one_and_is_never_deleted(nights: Nights) -> None:
@@ -559,7 +561,7 @@ def test_the_repositorys_baseline_is_written_only_by_a_green_night_that_differs(
     nights.night(True)
     file.write_text(edited := file.read_text() + "\n")
     nights.night(True)
-    assert (file.read_text(), nights.given("--nomad-baseline")) == (edited, [str(file)])
+    assert (file.read_text(), *map(with_users_paths, nights.given("--nomad-baseline"))) == (edited, str(file))
     nights.node_class = "db"
     nights.night(True)
     assert read_record(file).groups["clients"].sections["node"] == {"node_class": "db"}

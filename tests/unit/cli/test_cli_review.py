@@ -13,6 +13,7 @@ from commits import commit_all, encrypt_in_git, save
 
 from nomad_testkit.bundled_suites import UPGRADE
 from nomad_testkit.errors import ExampleError, TestkitError
+from nomad_testkit.files import disk_space
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly import preflight
 from nomad_testkit.nightly.review import base_night
@@ -49,11 +50,15 @@ class Sessions:
     """A file `defect`, `outage` or `dead` in the deployed directory fails a test, the rollout or the deployment."""
 
     def __init__(self, nights):
-        self.nights, self.deployed, self.told, self.meanwhile = nights, [], None, {}
+        self.nights, self.deployed, self.told = nights, [], None
+        self.checkout, self.meanwhile = Path.cwd(), lambda: None
+        """What the user does in the checkout as each session begins."""
 
     def __call__(self, options, asked=None, *, quiet, watch):
         nights = self.nights
         nights.options = options
+        with chdir(self.checkout):
+            self.meanwhile()
         folder = Path(["infra", *nights.given("--nomad-infrastructure")][-1])
         files = {file.name: file.read_text() for file in folder.iterdir()}
         self.deployed.append(files)
@@ -69,7 +74,6 @@ class Sessions:
             nights.tests.append(TestRecord("test_rollout.py::c", "error", subject=UPGRADE, results=(gap,)))
         if "dead" in files:
             nights.tests.append(TestRecord("a::b", "error", headline="no leader", reporter="a::b"))
-        save(self.meanwhile)
         tested = nights.run_session(options, quiet=quiet)
         if "deselected" in files:
             tested = replace(tested, report=replace(tested.report, tests=tested.report.tests[1:]))
@@ -145,11 +149,9 @@ def test_a_night_is_reused_and_stays_the_last_good_one(nights, sessions):
     assert nights.night(True)["from_ami"] == good["ami"]
 
 
-@pytest.mark.parametrize("why", ["main has moved", "another option", "another secret", "damaged", "edited meanwhile"])
+@pytest.mark.parametrize("why", ["main has moved", "another option", "another secret", "damaged"])
 def test_a_night_of_another_version_is_not_reused(nights, sessions, why):
-    sessions.meanwhile = {"infra/boot.sh": "edited"} if why == "edited meanwhile" else {}
     nights.night(True, *(["--job-settle-time", "1"] if why == "another option" else []))
-    sessions.meanwhile = {}
     if why == "main has moved":
         on_main({"infra/boot.sh": "merged"})
     if why == "another secret":
@@ -160,13 +162,66 @@ def test_a_night_of_another_version_is_not_reused(nights, sessions, why):
     assert len(sessions.deployed) == 3
 
 
-def test_an_edit_during_a_night_does_not_count_as_tested(nights, sessions):
-    sessions.meanwhile = {"infra/boot.sh": "edited"}
+def test_a_night_tests_and_names_the_commit_with_which_it_has_begun(nights, sessions):
+    tested = git(Path(), "rev-parse", "HEAD")[:7]
+    sessions.meanwhile = lambda: on_main({"infra/boot.sh": "edited"})
     nights.night(True)
-    sessions.meanwhile = {}
-    commit_all(Path())
+    sessions.meanwhile = lambda: None
     review({"infra/boot.sh": "second"})
-    assert sessions.versions == ["first", "edited", "second"]
+    assert (sessions.versions, nights.old_user_data) == (["first", "edited", "second"], ["edited"])
+    assert f" at commit {tested}\n" in call("nightly", "--target", "aws").stdout  # of the last good night
+
+
+def test_a_switch_of_branches_during_a_review_hides_no_defect(sessions):
+    commit_all(Path(), then_branch="change")
+    on_main({"infra/defect": "slow"})
+    sessions.meanwhile = lambda: git(Path(), "switch", "-q", "main")
+    assert [one["cause"] for one in review({}, exits=1)["failures"]] == ["it is slow"]
+    assert not Path("infra/defect").exists()
+
+
+def test_an_input_outside_of_the_snapshot_has_to_stay(nights, sessions, tmp_path_factory):
+    outside = tmp_path_factory.mktemp("outside") / "a.tfvars"
+    outside.write_text("")
+    sessions.meanwhile = lambda: outside.write_text("# edited")
+    (failure,) = nights.lost("--var-file", str(outside))["failures"]
+    assert ("a.tfvars changed during the run" in failure["cause"], failure["accept"]) == (True, None)
+
+
+def test_only_the_project_is_copied_and_nothing_of_the_copy_stays(nights, sessions, monkeypatch):
+    def look(*arguments, **keywords):
+        seen.update({name: Path(name).resolve() for name in files})
+        raise ExampleError(f"{Path('infra/main.tf').absolute()} is wrong")
+
+    files = {".venv/pyvenv.cfg": "", "other/0": "", "packer/ignored.auto.tfvars": "", "infra/a.key": "swordfish"}
+    encrypt_in_git(Path(), "*.key")
+    on_main({**files, **{f"other/{number}": "" for number in range(2001)}})
+    seen: dict[str, Path] = {}
+    nights.night(True)
+    monkeypatch.setattr(suites, "run_session", look)
+    assert f": {Path.cwd()}/infra/main.tf is wrong" in call("nightly", "--target", "aws").output
+    assert [name for name in files if seen[name] == Path(name).resolve()] == [".venv/pyvenv.cfg", "other/0"]
+    assert not seen["infra/a.key"].exists()
+    kept = [
+        file.read_bytes() for one in ("state", "nomad-artifacts") for file in Path(one).rglob("*") if file.is_file()
+    ]
+    assert not [text for text in kept if b"swordfish" in text or b"/snapshot/" in text]
+
+
+def test_a_review_that_has_run_all_suites_is_the_next_ones_base(sessions):
+    commit_all(Path(), then_branch="one")
+    on_main({"packer/install.sh": "a", "infra/boot.sh": "second"})
+    review({})
+    commit_all(Path(), then_branch="two")
+    review({"infra/boot.sh": "third"}, "--base", "one")
+    assert sessions.versions == ["first", "second", "third"]
+
+
+def test_a_full_disk_is_one_failure_that_cannot_be_accepted(nights, sessions, monkeypatch):
+    save({"infra/defect": "[Errno 28]"})
+    sessions.meanwhile = lambda: monkeypatch.setattr(disk_space, "free_bytes", lambda _: 0)
+    (failure,) = nights.lost()["failures"]
+    assert (f"the disk of {Path.cwd()}/state was full" in failure["cause"], failure["accept"]) == (True, None)
 
 
 def test_a_change_of_no_input_needs_nothing(nights, sessions):
@@ -204,7 +259,7 @@ def test_an_added_acceptance_is_shown_and_a_withdrawn_one_is_tested():
     assert call("accept", "--all", "--reason", "Known.").exit_code == 0
     save({"pytest.ini": f"{INI}nomad_audit_waivers = no-drain: By hand.\n"})
     lines = screen().splitlines()
-    assert [line for line in lines if "Known." in line] == ["the branch accepts: a (Known.)"]
+    assert [line for line in lines if "Known." in line] == ["the branch accepts: it is slow (Known.)"]
     assert (lines[0][:7], "the branch waives: no-drain: By hand." in lines) == ("passed:", True)
     on_main({})
     shutil.rmtree("nomad-accepted")
