@@ -19,7 +19,7 @@ from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import accepted_file, add_accepted
 from nomad_testkit.results.result import FACT, id_of
 
-WARNINGS = ["acls-disabled", "gossip-unencrypted", "imdsv1", "no-drain", "single-server", "tls-disabled"]
+WARNINGS = ["acls-disabled", "gossip-unencrypted", "imdsv1", "no-drain", "tls-disabled"]
 
 
 def junit(runner: Runner, path: str) -> list[ET.Element]:
@@ -44,7 +44,7 @@ def _have_a_red_night_and_repair(runner: Runner, good_ami: str) -> None:
 def test_a_green_night_follows_one_of_the_last_release(runner: Runner, tmp_path: Path, after_red_night: bool) -> None:
     set_up(runner)
     good = night(runner, is_green=True, venv=installed(LAST_RELEASE, tmp_path).programs.parent)
-    assert warnings(runner) == WARNINGS
+    assert {*warnings(runner)} - {"single-server"} == {*WARNINGS}  # which release 0.8 reports of its own resizing
     if after_red_night:
         _have_a_red_night_and_repair(runner, good["ami"])
 
