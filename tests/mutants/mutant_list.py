@@ -463,7 +463,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("renewals", "issuperset", "intersection"),
     ],
     ("provision/terraform/rendered/attributes.py", "rendered"): [
-        ("Attributes._private", "word in self._public", "True")
+        ("Attributes._masked", "word in self._public", "True")
     ],
     ("nightly/revisions/last_good.py", "cli_upgrade"): [
         ("_without", "not is_expected", "True"),
@@ -517,7 +517,6 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("nightly/verdict.py", "cli_review::test_a_branch_that_repairs_its_base_needs_one_acceptance"): [
         ("judge_example", "follows=gaps", "follows=()"),
     ],
-    ("nightly/review/remembering.py", "cli_review"): [("is_of_working_tree", "== todays_fingerprint(night)", "!= {}")],
     ("nightly/review/merge_base.py", "cli_review"): [("merge_base", '== "true"', '== ""')],
     ("nightly/review/rule.py", "review_inputs"): [
         ("Rule.parts_with", "TEMPLATE in readers or ", ""),
@@ -536,7 +535,21 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("baseline/views/job_services.py", "job_changes"): [("lost_services", "services & before", "set()")],
     ("scenarios/balancers/verdicts.py", "way_in"): [("Trial.conclude", " or self._has_passed(self._name):", ":")],
     ("scenarios/rollout/next_hosts.py", "next_hosts"): [("_judge", " or host.source.stuck_on", "")],
-    ("nightly/output/repeats.py", "change_lines"): [("_is_told", "if is_distinct or", "if True or")],
+    ("nightly/output/changes.py", "every_item"): [("_thing_of", "return one.section, one.key", 'return "", ""')],
+    ("nightly/output/objections.py", "every_item"): [("_with_other_items", "if not items <= told and", "if False and")],
+    ("nightly/output/caveats.py", "closing"): [("caveats_of", "key_of(one) in known", "bool(known)")],
+    ("baseline/losses.py", "closing"): [("is_removal", " and not is_exposure", "")],
+    ("baseline/partners.py", "partners"): [("partners_of", "    pair(has_address)\n", "")],
+    ("provision/terraform/config/roles.py", "terraform_sizes"): [
+        ("role_in", "if kinds - {SERVER} and", "if False and")
+    ],
+    ("files/git/frozen.py", "snapshot"): [("freeze", "if name in _COPIED_FILES:", "if False:")],
+    ("nightly/snapshot.py", "cli_review::test_a_switch_of_branches_during_a_review_hides_no_defect"): [
+        ("_working_in", "chdir(snapshot.place_of(Path.cwd()))", "chdir(Path.cwd())")
+    ],
+    ("nightly/steps.py", "cli_review::test_an_input_outside_of_the_snapshot_has_to_stay"): [
+        ("_run_steps", "if mode.checkout:", "if False:")
+    ],
     ("files/git/edited_lines.py", "change_lines"): [("published_lines", " if line.file not in secret", "")],
     ("scenarios/glance.py", "host_news"): [("Glance.__call__", "if compare(old, new).losses:", "if False:")],
     ("baseline/host_news.py", "host_news"): [("_reaches_hosts", "not _AROUND_HOSTS.match", "_HOSTS.match")],
