@@ -272,7 +272,7 @@ class Readiness:
             return None
         causes = tuple(Cause("host-ended", host=instance.instance_id) for instance in ended)
         reasons, consoles = zip(*(_describe_end(self.target, self.run_id, one) for one in ended), strict=True)
-        return Broken("\n".join(["; ".join(reasons), *filter(None, consoles)]), causes)
+        return Broken("\n".join([*reasons, *filter(None, consoles)]), causes)
 
 
 def _has_timed_out(error: WaitTimeout | BrokenError) -> bool:
