@@ -38,6 +38,9 @@ class ProjectNeeds:
         """Such as a baseline among the artifacts, whose directory has to stay the user's."""
         self._whole = read - self._among_own
         self._leading = {above for path in (Path.cwd(), *self._whole) for above in (path, *path.parents)}
+        files = map(Path, filter(LITTER.search, repository.index if repository else ()))
+        self._tracked = {path for file in files for path in (file, *file.parents)}
+        """What git has although it is named like a log or a cache."""
         self._left_out = cache(lambda folder: _left_out(str(folder), os.listdir(folder)))  # noqa: PTH208
 
     def of(self, path: Path) -> Need:
@@ -55,7 +58,8 @@ class ProjectNeeds:
         if is_in_whole or (rule and rule.readers_of(name)):
             return Need.LIKELY
         is_beside_template = rule is not None and not rule.build_folders.isdisjoint(path.parents)
-        return Need.POSSIBLE if (self._repository or is_beside_template) and not LITTER.search(name) else Need.NONE
+        is_litter = LITTER.search(name) and Path(name) not in self._tracked
+        return Need.POSSIBLE if (self._repository or is_beside_template) and not is_litter else Need.NONE
 
     def inputs_in(self, linked: Sequence[Path]) -> Iterator[Path]:
         """Yield the files below some paths that may affect a run."""

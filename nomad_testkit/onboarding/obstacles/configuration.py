@@ -72,7 +72,7 @@ def _check_example(review: Review, settings: Settings) -> None:
 def _ask_for_roles(review: Review, example: TerraformExample, root: Module) -> None:
     """Ask about the groups whose names leave open whether they are part of the cluster."""
     groups = host_groups(Scope(root, Inputs(example.variables, {})), example.other_hosts)
-    clear = [*with_role(groups, SERVERS), *with_role(groups, CLIENTS), *with_role(groups, CONSUL)]
+    clear = [*with_role(groups, SERVERS), *with_role(groups, CLIENTS), *(one for one in groups if one.role == CONSUL)]
     unclear = [one.address for one in groups if not (one in clear or one.is_left_out or one.size == 0)]
     if unclear := [address for address in unclear if not is_bastion(address)]:
         review.notes.append(

@@ -329,6 +329,12 @@ def test_a_first_init_waives_what_the_template_leaves(source: str, steps: str, w
     assert (CLEARS in Path("pytest.ini").read_text(), "waives" in str(answer["notes"])) == (bool(waived),) * 2
 
 
+def test_it_asks_about_hosts_without_a_clear_role() -> None:
+    names = ("server", "client", "bastion", "api")
+    answer = init({"main.tf": "".join(f'resource "aws_instance" "{name}" {{ ami = "ami-1" }}\n' for name in names)})
+    assert "are the hosts of aws_instance.api part of the cluster?" in str(answer["notes"])
+
+
 def test_a_first_night_does_not_depend_on_kvm() -> None:
     init(template())
     assert IniFiles.find(Path.cwd()).settings({}, {}).forbids_boot

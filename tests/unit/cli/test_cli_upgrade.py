@@ -17,7 +17,8 @@ from nomad_testkit.amis.inspection.difference import FileChange
 from nomad_testkit.amis.keep import COMMIT_TAG
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly import preflight
-from nomad_testkit.nightly.session import suites
+from nomad_testkit.nightly.session import launcher, suites
+from nomad_testkit.report.model import RunReport, TestRecord
 
 MAIN = """variable "ami_id" {}
 variable "size" { default = 1 }
@@ -57,6 +58,17 @@ def test_the_upgrade_starts_from_the_last_good_configuration(nights: Nights, kee
         nights.night(passes)
         assert (nights.old_user_data, [one and one.versions for one in nights.old_inputs]) == ([start], [VERSIONS])
     assert [file.read_text() for file in Path("state").rglob("boot.sh")] == (["second"] if keeps_state else [])
+
+
+def test_edits_are_listed_if_no_cluster_forms(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
+    nights.night(True)
+    Path("infra/group/main.tf").write_text('variable "disk" { default = 8 }\nlocals { grace = 10 }\n')
+    no_leader = TestRecord("a::b", "error", headline="no leader", reporter="a::b")
+    monkeypatch.setattr(
+        suites, "run_session", lambda *_, **__: launcher.Tested(1, RunReport("failed", 0, 1, (no_leader,)))
+    )
+    (entry,) = nights.lost("--culprit-time", "0")["changed"]
+    assert (entry.splitlines()[0], "+ locals { grace = 10 }" in entry) == ("infra/group/main.tf", True)
 
 
 def test_the_last_good_ami_can_be_given_with_a_new_configuration(nights: Nights) -> None:

@@ -55,7 +55,7 @@ def waiting() -> Callable[..., Any]:
     def wait(limits: dict[str, float | None], autoscaling: Any, machines: Any = list) -> Any:
         looks = count()
         deadline = Deadline.after(40, clock=lambda: next(looks))  # counts looks at the clock, not seconds
-        target: Any = SimpleNamespace(client=lambda service: autoscaling)
+        target: Any = SimpleNamespace(client=lambda service: autoscaling, console=lambda instance: "")
         boot = Boot("a cluster", deadline, say=lambda line: None)
         with Readiness(provisioner(target, machines), boot, Roles((), (), ()), host_of) as wait_for:
             return wait_for.await_hosts({"clients": 2}, limits)
@@ -75,6 +75,16 @@ def test_a_groups_own_limit_ends_the_wait_and_says_why(
         waiting({"clients": 0.01}, autoscaling)
     assert "0 of 2 clients are up after 0.01 s, the wait_for_capacity_timeout of clients" in str(caught.value)
     assert str(caught.value).count(FULL) == reasons
+
+
+def test_a_group_says_why_it_has_ended_a_host(waiting: Callable[..., Any]) -> None:
+    cause = "an instance was taken out of service in response to an ELB system health check failure"
+    activity = {"Description": "Terminating EC2 instance: i-1", "Cause": f"At 2027-01-01T00:00:00Z {cause}."}
+    autoscaling = scaling("clients")
+    autoscaling.describe_scaling_activities.side_effect = repeat({"Activities": [activity]})
+    ended = Instance("i-1", "clients", "terminated", "172.31.0.4", "", "us-east-1a", "ami-1")
+    with pytest.raises(BrokenError, match=f"of clients is terminated: {cause}"):
+        waiting({"clients": None}, autoscaling, lambda: [ended])
 
 
 LOST = ConnectionClosedError(endpoint_url="https://ec2")
