@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from os.path import commonprefix
 
 from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.report.causes import shortened
@@ -18,6 +19,8 @@ _WIDTH, _WIDTH_OF_TOPICS = 180, 100
 LONGEST = 240
 """A failure or a change fits into two rows of 120 characters."""
 _MOST_CHANGES, _MOST_LINES_OF_A_CHANGE, _LINES_OF_CHANGES = 20, 8, 60
+_CONTEXT = 40
+"""The characters on each side of an edit within a long line."""
 _MOST_REMEDIES = 8
 """With more failures, only the report has their remedies."""
 
@@ -60,11 +63,31 @@ def _change_lines(changes: Sequence[Remark]) -> list[str]:
     lines: list[str] = []
     for one in shown:
         room = _MOST_LINES_OF_A_CHANGE if len(lines) < _LINES_OF_CHANGES else 0
-        below = one.lines if len(one.lines) <= room + 1 else limited(one.lines, room, " lines, which the report has")
+        below = [_where_it_differs(line, one.lines) for line in one.lines]
+        if len(below) > room + 1:
+            below = limited(below, room, " lines, which the report has")
         lines += [shortened(line, LONGEST) for line in (str(one), *(f"   {line}" for line in below))]
     if rest := len(changes) - len(shown):
         lines.append(f"changed: {rest} more, which the report has")
     return lines
+
+
+def _where_it_differs(line: str, diff: Sequence[str]) -> str:
+    """Shorten a long line of a diff by the start and the end that it shares with its other version."""
+    sign, text = line[:2], line[2:]
+    others = [one[2:] for one in diff if {sign, one[:2]} == {"- ", "+ "}] if len(line) > _WIDTH else []
+    if not others:
+        return line
+    start, end = max((_shared_ends(text, other) for other in others), key=sum)
+    start, end = max(start - _CONTEXT, 0), max(end - _CONTEXT, 0)
+    before, after = "... " if start else "", " ..." if end else ""
+    middle = text[start : max(len(text) - end, start + _CONTEXT)]
+    return f"{sign}{before}{middle}{after}"
+
+
+def _shared_ends(text: str, other: str) -> tuple[int, int]:
+    start, end = commonprefix([text, other]), commonprefix([text[::-1], other[::-1]])  # noqa: RUF071 - they are no paths
+    return len(start), len(end)
 
 
 def failure_lines(failures: Sequence[Objection]) -> list[str]:

@@ -172,6 +172,15 @@ def test_a_green_headline_counts_the_changes() -> None:
     assert closing_lines(night_with(NEW))[0].startswith("passed: nothing broke in 1 test; 1 change to read")
 
 
+def test_a_long_line_shows_where_it_differs() -> None:
+    parts = [f"{sign} {'a' * 300}{text}{'z' * 300}" for sign, text in (("-", "{bucket}"), ("+", "bucket"))]
+    edit = Difference("clients", "files", "/etc/a", True, True, is_loss=False, parts=parts)
+    assert closing_lines(night_with(edit.result()))[3:5] == [
+        f"   - ... {'a' * 40}{{bucket}}{'z' * 40} ...",
+        f"   + ... {'a' * 40}bucket{'z' * 40} ...",
+    ]
+
+
 def test_a_cause_comes_first_and_its_symptoms_below_it() -> None:
     unplaced = Result(JOB, "api", FAILED, "api cannot be placed", values=("unplaced",), caused_by=(SICK.id,))
     lines = closing_lines(night_with(defect("dns"), unplaced, SICK))
