@@ -69,7 +69,8 @@ def obstacles(cluster: Cluster, hosts: Sequence[Host]) -> list[str]:
 def _knows_no_server(host: Host) -> str:
     """Describe a Nomad client that has no way to find a server, by the configuration that it reports."""
     with suppress(HostError, AgentApiError, NeedsAccess, KeyError):
-        if "consul" in host.survey() or host.unit_state(USER_DATA_UNIT).active != "active":
+        consul = host.survey().get("consul")  # an image may have the program, and never start it
+        if (consul and (consul.pid or consul.unit)) or host.unit_state(USER_DATA_UNIT).active != "active":
             return ""
         with closing(host.connect_through_shell("nomad")) as client:
             config = client.agent()["config"]

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 from fake_clock import Clock
 
+from nomad_testkit.agents.agent import Agent
 from nomad_testkit.cluster import join_obstacles
 from nomad_testkit.cluster.join_obstacles import LOOK_SECONDS, JoinObstacles
 from nomad_testkit.cluster.log_lines import parse
@@ -35,7 +36,7 @@ def ending(
     monkeypatch.setattr(join_obstacles, "last_messages", lambda *_: list(map(parse, log)))
     host, clock = Mock(known_agents={}, unit_state=lambda _: Mock(active=user_data)), Clock()
     host.instance_id = "i-1"
-    host.survey.return_value = {"nomad": {}} if config else {"consul": {}}
+    host.survey.return_value = {"consul": Agent("consul", pid=0 if config else 7)}
     host.connect_through_shell.return_value.agent.return_value = {"config": config}
     cluster = Mock(hosts=[host], agents=["nomad"], nomad_servers=[host], has=lambda _: embedded)
     watch = JoinObstacles(cluster, "clients ready", clock)
