@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -37,7 +38,7 @@ from nomad_testkit.baseline.settings.echoes import without_echoes
 from nomad_testkit.baseline.settings.of_agents import AgentSettings
 from nomad_testkit.baseline.settings.of_units import compare_units, under_one_subject
 from nomad_testkit.baseline.sources.agents import VERSION, respelled
-from nomad_testkit.baseline.sources.findings import is_new, known_as, rule_of
+from nomad_testkit.baseline.sources.findings import finding_value, is_new, known_as, rule_of
 from nomad_testkit.baseline.views.alignment import aligned
 from nomad_testkit.baseline.views.comparison import compare_view
 
@@ -235,9 +236,11 @@ def _is_about_a_newcomer(one: Difference, old: Group, new: Group, of_new_groups:
     rule = next((rule for rule in rules() if rule.id == rule_of(one.key)), None)
     if rule is None or rule.severity != "warning":
         return False
-    agents = [section for section in new.sections if kind_of(section) == CONFIG]
-    has_new_agent = any(section not in old.sections and not old.why_unseen(section) for section in agents)
-    return has_new_agent or (rule.scope == "cluster" and one.key in of_new_groups)
+    added = [section for section in new.sections.keys() - old.sections.keys() if not old.why_unseen(section)]
+    new_agents = [section.partition(" ")[2] for section in added if kind_of(section) == CONFIG]
+    # The rules name the agent that they judge. Any other warning may be about what was there before.
+    names_one = any(re.search(rf"\b{agent}\b", finding_value(one.key)) for agent in new_agents)
+    return names_one or (rule.scope == "cluster" and one.key in of_new_groups)
 
 
 def _is_upgraded(agent: str, old: Group, new: Group) -> bool:

@@ -84,7 +84,13 @@ def cluster(findings=(), **sections):
 
 @pytest.mark.parametrize(
     ("finding", "has_new_agent", "is_loss"),
-    [("tls-disabled: consul", True, False), ("tls-disabled: consul", False, True), ("kill-mode: nomad", True, True)],
+    [
+        ("tls-disabled: consul's RPC does not use TLS", True, False),
+        ("tls-disabled: consul's RPC does not use TLS", False, True),
+        ("tls-disabled: nomad's RPC does not use TLS", True, True),
+        ("imdsv1: HttpTokens is optional", True, True),
+        ("kill-mode: consul.service", True, True),
+    ],
 )
 def test_a_warning_that_comes_with_a_new_agent_stays_a_warning(finding, has_new_agent, is_loss):
     new = cluster([finding], **({"config_consul": {"Version": "1.22.0"}} if has_new_agent else {}))
