@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import ExitStack
 from functools import partial
 from typing import Any, TypeVar
 
@@ -23,13 +24,14 @@ from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_noma
 from nomad_testkit.cluster.stuck_hosts import own_error, stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import Boot
+from nomad_testkit.deployment.keyring import await_key, hold_client
 from nomad_testkit.deployment.strangers import strangers, withdraw
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.interrupts import deferred
 from nomad_testkit.provision.base import Provisioner
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
-from nomad_testkit.targets.base import Target, as_target, find_instances
+from nomad_testkit.targets.base import Target, as_target, find_instances, is_real_account
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Broken, Ok, Pending, either, wait_until
 
@@ -79,6 +81,9 @@ class Readiness:
         self._hosts: list[Host] = []
         self._up: list[Host] = []
         self._over = threading.Event()
+        # On AWS the servers have had their key for minutes when an apply ends.
+        self._holds_clients = provisioner.runs_users_scripts and not is_real_account(target)
+        self._held = ExitStack()
         self._others: Collection[str] = ()
         self._alone, self._asked = alone, float("-inf")
 
@@ -87,6 +92,7 @@ class Readiness:
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._held.close()
         self.watch.stop()
         self._over.set()
 
@@ -121,6 +127,8 @@ class Readiness:
             for host in up:
                 if host not in self._up:
                     self._up.append(host)
+                    if self._holds_clients:
+                        hold_client(host, self._held)
                     self.boot.enter(host.instance_id, USER_DATA)
             counts = {group: sum(host.instance.group == group for host in up) for group in expected}
             if counts == dict(expected) and len(up) == len(found):
@@ -146,6 +154,9 @@ class Readiness:
         for agent in cluster.agents:
             # The last two fail at once if the servers can never agree on a leader.
             self._await(LEADERS[agent], cluster, Leader((agent,)), NotSplit((agent,)), BootstrapExpectAgrees((agent,)))
+        with self._held:
+            if self._holds_clients and "nomad" in cluster.agents:
+                await_key(cluster)
         peers = [RaftPeers(len(servers_of(cluster, agent)), (agent,)) for agent in cluster.agents]
         clients = NodesReady(len(cluster.nomad_clients)) if "nomad" in cluster.agents else ConsulAgents()
         self._await(CLIENTS_READY, cluster, clients, Leader(), *peers)
@@ -210,6 +221,7 @@ class Readiness:
         try:
             value = wait_until(name, guarded, deadline=self.deadline, where=f"run {self.run_id}")
         except (WaitTimeout, BrokenError) as error:
+            self._held.close()  # the diagnosis queries the clients
             names = self._names()
             for host in self._hosts:
                 host.rename(names[host.instance_id])  # for the evidence

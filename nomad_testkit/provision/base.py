@@ -78,6 +78,9 @@ class Waiting(Protocol):
 class Provisioner(ABC):
     """Creates, lists and destroys the machines of one run."""
 
+    runs_users_scripts = False
+    """Whether the user's own scripts start the agents. The bundled ones let a client wait for the leader's key."""
+
     run: Run
     source: Source
 

@@ -50,6 +50,7 @@ _PARTIAL_SECONDS = 10.0
 class Terraform(Ec2Provisioner):
     """Terraform or OpenTofu creates and destroys them; their roles and credentials are found on the hosts."""
 
+    runs_users_scripts = True
     _applied: Applied
     _context: Context
     _partial: Machines | None = None

@@ -45,7 +45,7 @@ def host_of(instance: Any) -> Any:
 
 
 def provisioner(target: Any, machines: Any = list) -> Any:
-    return SimpleNamespace(source=target, run=SimpleNamespace(run_id=RUN), machines=machines)
+    return SimpleNamespace(source=target, run=SimpleNamespace(run_id=RUN), machines=machines, runs_users_scripts=False)
 
 
 @pytest.fixture
