@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
-from nomad_testkit import substitutions
-from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, WaitTimeout
+from nomad_testkit.errors import ExampleError, PreflightError, TerraformError, TestkitError, WaitTimeout
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.example import Example
 from nomad_testkit.files.scratch import scratch_folder
@@ -25,19 +27,20 @@ from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs
 from nomad_testkit.provision.terraform.messages import Output, plain
 from nomad_testkit.provision.terraform.overrides import original_names
 from nomad_testkit.provision.terraform.process import Runner
-from nomad_testkit.provision.terraform.tool import Tool, find_tool
+from nomad_testkit.provision.terraform.shared_providers import shared_note
+from nomad_testkit.provision.terraform.tool import Tool, find_tool, tool_at_hand
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.provision.terraform.versions import drop_verified_hashes, versions_in
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.settings import Settings
 from nomad_testkit.ssh.keys import write_key_pair
-from nomad_testkit.substitutions import collected
 from nomad_testkit.wait import Deadline
 from nomad_testkit.words import limited
 
 SECONDS = 600.0
 """For both commands; the first download of the AWS provider may take minutes."""
 _MOST_ERRORS = 20
+_NO_BACKEND = "-backend=false"
 _ANY_AMI = "ami-00000000000000000"
 _BEGINNING = re.compile(r"^(?=(?:Error|Warning): )", re.MULTILINE)
 _IN_FILES = re.compile(r"^ +on .+ line \d+|^Error: Unreadable module directory", re.MULTILINE)
@@ -77,18 +80,22 @@ class Validation:
         return "\n".join(filter(None, [*lines, self.hint]))
 
 
-def validate_example(example: Example, settings: Settings, progress: Progress) -> Mapping[str, str]:
+def validate_example(
+    example: Example, settings: Settings, progress: Progress, limit: Deadline | None = None
+) -> Mapping[str, str]:
     """Return the versions of an example of ``*.tf``. Raise ExampleError, in the program's words, if it is invalid.
 
     A validation that cannot run is only a warning: the deployment may have what it is missing, such as credentials for
-    a module's source. Raise SettingsError for the version of an unknown provider.
+    a module's source. It ends in silence at the `limit`. Raise SettingsError for the version of an unknown provider.
     """
     if not isinstance(example, TerraformExample):
         return {}
     try:
-        outcome = validate(example, settings, find_tool(settings.terraform, example.folder, progress), progress)
+        outcome = validate(example, settings, find_tool(settings.terraform, example.folder, progress), progress, limit)
     except PreflightError as error:
         outcome = Validation(skipped=str(error))
+    if limit and limit.passed:
+        return {}
     if outcome.skipped:
         progress(f"warning: {example.folder} was not validated: {outcome.skipped}")
     if outcome.errors:
@@ -96,15 +103,43 @@ def validate_example(example: Example, settings: Settings, progress: Progress) -
     return outcome.versions
 
 
-def validate(example: TerraformExample, settings: Settings, tool: Tool, progress: Progress) -> Validation:
+def install_providers(example: Example | None, settings: Settings, limit: Deadline) -> None:
+    """Run only `init`, for the copies that share its providers. They report any error, and download the program."""
+    with suppress(TestkitError):
+        if isinstance(example, TerraformExample) and (tool := tool_at_hand(settings.terraform, example.folder)):
+            with _copy_of(example, settings, tool) as (workspace, _):
+                runner, deadline = workspace.offline_runner(tool, settings.region), limit.child(SECONDS)
+                _before_init(workspace, runner, deadline)
+                workspace.init(runner, _NO_BACKEND, deadline=deadline, progress=lambda line: None)
+
+
+def validate(
+    example: TerraformExample, settings: Settings, tool: Tool, progress: Progress, limit: Deadline | None = None
+) -> Validation:
     """Run `init` and `validate`. Raise ExampleError if the example cannot be copied, and SettingsError."""
     progress(f"validating {example.folder} with {tool}")
+    with _copy_of(example, settings, tool) as (workspace, values):
+        runner = workspace.offline_runner(tool, settings.region)
+        deadline = limit.child(SECONDS) if limit else Deadline.after(SECONDS)
+        try:
+            # Not `substitutions.record`: a build in another thread would take them for its own.
+            lines = _before_init(workspace, runner, deadline)
+            outcome = _validate_copy(workspace, values, runner, deadline, lines)
+            root = workspace.modules()
+            return replace(outcome, versions=versions_in(workspace.directory), root=root, substitutions=lines)
+        except (TerraformError, WaitTimeout) as error:
+            return Validation(skipped=_in_users_files(str(error), workspace))
+
+
+@contextmanager
+def _copy_of(example: TerraformExample, settings: Settings, tool: Tool) -> Iterator[tuple[Workspace, Values]]:
     # A night has not built its AMI yet.
     settings = replace(settings, ami=settings.ami or _ANY_AMI, amis={})
     values = Values(example, Module.read(example.folder), settings, settings.target == "embedded")
-    with scratch_folder() as folder:
+    note = shared_note()  # a night removes its directory also if it is killed
+    with TemporaryDirectory(dir=note.parent) if note else scratch_folder() as folder:
         workspace = Workspace.create(
-            folder,
+            Path(folder),
             example.configuration,
             tool,
             suggested={},
@@ -113,20 +148,21 @@ def validate(example: TerraformExample, settings: Settings, tool: Tool, progress
             choices={"workspace": settings.workspace},
         )
         choose_versions(workspace.directory, values)
-        try:
-            with collected() as lines:
-                outcome = _validate_copy(workspace, values, workspace.offline_runner(tool, settings.region))
-            root = workspace.modules()
-            return replace(outcome, versions=versions_in(workspace.directory), root=root, substitutions=lines)
-        except (TerraformError, WaitTimeout) as error:
-            return Validation(skipped=_in_users_files(str(error), workspace))
+        yield workspace, values
 
 
-def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Validation:
-    deadline, program = Deadline.after(SECONDS), runner.tool.path.name
-    substitutions.record(lift_old_versions(workspace, runner, deadline))
+def _before_init(workspace: Workspace, runner: Runner, deadline: Deadline) -> list[str]:
+    """Change a copy as a run does, and return the substitutions."""
+    lines = lift_old_versions(workspace, runner, deadline)
     stand_in_for_jobs(workspace, runner, deadline)
-    status, said = workspace.init(runner, "-backend=false", deadline=deadline, progress=lambda line: None)
+    return lines
+
+
+def _validate_copy(
+    workspace: Workspace, values: Values, runner: Runner, deadline: Deadline, substitutions: list[str]
+) -> Validation:
+    program = runner.tool.path.name
+    status, said = workspace.init(runner, _NO_BACKEND, deadline=deadline, progress=lambda line: None, may_reuse=False)
     if status:
         errors = _errors(said, workspace)
         if invalid := tuple(one for one in errors if _IN_FILES.search(one) and not _UNAVAILABLE.match(one)):
@@ -139,7 +175,7 @@ def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Vali
     values = replace(values, root=workspace.modules())
     if refused := ", ".join(refused_providers(values)):
         return Validation(skipped=f"that would start {refused}, which nomad_allow_outside does not list")
-    _override_like_a_run(workspace, values)
+    substitutions += _override_like_a_run(workspace, values)
     drop_verified_hashes(workspace.directory)
     status, said = workspace.validate(runner, deadline=deadline, progress=lambda line: None)
     errors, command = _errors(said, workspace) if status else [], f"{program} validate"
@@ -150,15 +186,16 @@ def _validate_copy(workspace: Workspace, values: Values, runner: Runner) -> Vali
     return Validation(command, invalid, workspace.version_hint(of_providers))
 
 
-def _override_like_a_run(workspace: Workspace, values: Values) -> None:
+def _override_like_a_run(workspace: Workspace, values: Values) -> list[str]:
     """Replace the arguments that a run replaces: an error in them, such as a missing file, does not stop it."""
     if values.embedded:
         guard_proxy(workspace.directory)
         answer_remote_states(workspace, values.root, values.settings, {})
     key = workspace.folder / "key"
     write_key_pair(key)
-    substitutions.record(give_home_keys(workspace, values.example.variables, key))
+    lines = give_home_keys(workspace, values.example.variables, key)
     write_image(workspace, values, _ANY_AMI)
+    return lines
 
 
 def _errors(said: Output, workspace: Workspace) -> list[str]:

@@ -31,6 +31,23 @@ class _Call(NamedTuple):
     source: str
 
 
+class Locked(NamedTuple):
+    """A provider in a lock file."""
+
+    version: str
+    block: str
+
+    @property
+    def has_hashes(self) -> bool:
+        """Whether `init` verifies its package."""
+        return "hashes" in self.block
+
+
+def locked_in(directory: Path) -> dict[str, Locked]:
+    """Return the providers in a configuration's lock file, by address."""
+    return {match[1]: Locked(match[2], match[0].strip() + "\n") for match in _LOCKED.finditer(_lock_of(directory))}
+
+
 def versions_in(directory: Path) -> dict[str, str]:
     """Return those of an initialized configuration; the version of a module from git is its commit."""
     found = {PROVIDER + address: version for address, version in _LOCKED.findall(_lock_of(directory))}

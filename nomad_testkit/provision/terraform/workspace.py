@@ -45,6 +45,7 @@ from nomad_testkit.provision.terraform.planned import forgotten_by
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.provider_cache import prune_providers
 from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE, remember_secrets
+from nomad_testkit.provision.terraform.shared_providers import Installation
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
@@ -250,8 +251,13 @@ class Workspace:
             raise self._refused("init", runner.tool, said)
         require_own_backend(self.directory, self.origin, self._workspace_dir)
 
-    def init(self, runner: Runner, *options: str, deadline: Deadline, progress: Progress) -> tuple[int, Output]:
-        """Run `init` while no other process writes to the provider cache. Raise TerraformError and WaitTimeout."""
+    def init(
+        self, runner: Runner, *options: str, deadline: Deadline, progress: Progress, may_reuse: bool = True
+    ) -> tuple[int, Output]:
+        """Run `init` while no other process writes to the provider cache. Raise TerraformError and WaitTimeout.
+
+        It reports a locked version that the configuration does not allow only for a provider that it does not reuse.
+        """
         plugins = Path(runner.environment["TF_PLUGIN_CACHE_DIR"])
         plugins.mkdir(parents=True, exist_ok=True)
         lock = FileLock(plugins / ".nomad-testkit.lock")
@@ -259,8 +265,13 @@ class Workspace:
         variables = self.var_files() if runner.tool.product == "OpenTofu" else []
         arguments = ["init", "-input=false", "-no-color", *options, *variables]
         # Concurrent downloads corrupt the provider cache.
-        with lock.holding("another run to download its providers"):
+        with lock.holding("another run to download its providers", deadline=deadline):
+            installation = Installation(self.directory, runner.environment, may_reuse=may_reuse)
+            runner = replace(runner, environment={**runner.environment, **installation.environment})
             status, said = runner.work(arguments, deadline=deadline, progress=progress)
+            if not status:
+                with errors_as(TerraformError, f"the providers of {self.origin} cannot be linked", OSError):
+                    installation.complete()
             prune_providers(plugins, self.directory, progress)
             return status, said
 
