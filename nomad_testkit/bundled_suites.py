@@ -46,6 +46,7 @@ ROLLOUT = Module(
 COMPARE = Module("test_compare", "recording how the new cluster behaves")
 AUDIT = Module("test_audit", "auditing its hosts and agents")
 BOOT = Module("test_boot", "booting the AMI's own kernel", disruption=1)
+BASICS = Module("test_basics", "using each basic function, and restarting the agents", disruption=2)
 _CLUSTER = Module("test_cluster", "checking its quorum, and running jobs")
 _TERRAFORM = Module("test_terraform")
 
@@ -98,10 +99,7 @@ SUITES = (
     Suite(
         "basics",
         "each basic function of a deployed cluster, used once; the bundled tests run only if -m mentions this",
-        (
-            Module("test_basics", "using each basic function, and restarting the agents", disruption=2),
-            Module("test_timers", disruption=4, needs_night=True),
-        ),
+        (BASICS, Module("test_timers", disruption=4, needs_night=True)),
         is_on_request=True,
         may_be_left=True,
     ),

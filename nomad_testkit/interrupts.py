@@ -130,6 +130,13 @@ def detach_terminal() -> None:
     os.close(null)
 
 
+def expire(why: str) -> None:
+    """Raise Expired in the main thread, which has to be within `termination_raises`."""
+    _expired.append(why)
+    # Directed at the main thread: a signal to another thread does not wake it from a wait.
+    signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+
+
 @contextmanager
 def time_limit(seconds: float | None, why: str, report: Callable[[str], None]) -> Iterator[threading.Event]:
     """Raise Expired in the main thread after `seconds`, unless the block has ended; None means no limit.
@@ -144,16 +151,14 @@ def time_limit(seconds: float | None, why: str, report: Callable[[str], None]) -
         return
     lock, over = threading.Lock(), False
 
-    def expire() -> None:
+    def end_block() -> None:
         with lock:
             if not over:
                 expired.set()
                 report(why)
-                _expired.append(why)
-                # Directed at the main thread: a signal to another thread does not wake it from a wait.
-                signal.pthread_kill(main.ident or 0, signal.SIGTERM)
+                expire(why)
 
-    timer = threading.Timer(max(0.0, seconds), expire)
+    timer = threading.Timer(max(0.0, seconds), end_block)
     timer.daemon = True
     timer.start()
     try:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import inspect
 import logging
 import math
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -293,6 +295,27 @@ def repeating(work: Callable[[], object], interval: float, name: str) -> Iterato
     thread.start()
     try:
         yield
+    finally:
+        over.set()
+        thread.join()
+
+
+@contextmanager
+def in_background(work: Callable[[Deadline], T], name: str) -> Iterator[Future[T]]:
+    """Call `work` in a thread. Its deadline passes at the end of the block, which then waits for it to return."""
+    future, over = Future[T](), threading.Event()
+    limit = Deadline(sys.float_info.max, lambda: math.inf if over.is_set() else time.monotonic())
+
+    def run() -> None:
+        try:
+            future.set_result(work(limit))
+        except BaseException as error:
+            future.set_exception(error)
+
+    thread = threading.Thread(target=run, name=name, daemon=True)
+    thread.start()
+    try:
+        yield future
     finally:
         over.set()
         thread.join()

@@ -78,6 +78,8 @@ class Observer:
         self._report: Report | None = None
         self._times: list[float] = []
         """When each look began."""
+        self.has_stopped_watching = False
+        """Whether a certain loss has ended `compared_with` while a new error could still recur."""
 
     def look(self) -> None:
         """Look at every host once more."""
@@ -108,6 +110,7 @@ class Observer:
             losses = [loss for loss in found.losses if not (is_intended and is_intended(loss))]
             kinds = {kind_of(loss.section) for loss in losses}
             if found.is_of_another_cluster or any(kind in _NEVER_LATE for kind in kinds) or deadline.passed:
+                self.has_stopped_watching = not deadline.passed and self.may_have_a_new_error(old)
                 return found
             may_be_late = self._times[-1] < too_late.at and not all(is_final(loss, self._hosts) for loss in losses)
             if not may_be_late and not self.may_have_a_new_error(old):

@@ -12,7 +12,6 @@ from nomad_testkit.errors import TestkitError
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.output.files import begin_outputs
 from nomad_testkit.nightly.output.screen import Screen
-from nomad_testkit.nightly.preflight import validated
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.fingerprint import Fingerprint, fingerprint_of
 from nomad_testkit.nightly.review.reach import BASELINE
@@ -23,6 +22,7 @@ from nomad_testkit.nightly.revisions.last_good import last_good_night
 from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.store import Store
+from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.nightly.snapshot import Checkout
 from nomad_testkit.settings import Settings
 
@@ -74,9 +74,9 @@ class Mode(ABC):
     def read_inputs(self) -> None:
         """Decide which examples are tested, and move into a snapshot of the checkout."""
 
-    def check(self, example: ExampleRun) -> None:
-        """Let Terraform validate an example, before a build takes minutes."""
-        example.plan = validated(*example.planned, self.screen.detail)
+    def validates(self, example: ExampleRun) -> bool:
+        """Return whether Terraform validates an example, so that an invalid one costs no build and no hosts."""
+        return True
 
     def reusable_amis(self) -> Mapping[str, str]:
         """Return the AMIs that spare a build."""
@@ -92,6 +92,10 @@ class Mode(ABC):
     @abstractmethod
     def start(self, example: ExampleRun) -> Revision:
         """Return what an example is compared with."""
+
+    def earlier_session(self, example: ExampleRun) -> Tested | None:
+        """Return the session of an earlier run, if that spares an example its own."""
+        return None
 
     def attribute(self, example: ExampleRun) -> None:  # noqa: B027 - as above
         """Find out which of an example's failures its start has too."""

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from nomad_testkit.errors import headline
+from nomad_testkit.files.orphans import removed_if_orphaned
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.preflight import Plan
@@ -20,7 +21,7 @@ from nomad_testkit.nightly.revisions.revision import Failures, Revision
 from nomad_testkit.nightly.revisions.versions import Version
 from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.redaction import redact
-from nomad_testkit.report.model import Origin, RunReport
+from nomad_testkit.report.model import Origin, RunReport, TestRecord
 from nomad_testkit.results.acceptances import Accepted, inherited
 from nomad_testkit.results.result import Result
 from nomad_testkit.results.verdict import Verdict
@@ -53,6 +54,10 @@ class ExampleRun:
     """Whether none of its inputs has changed, so that it is not tested."""
     may_leave: bool = False
     """Whether the suites that its change cannot affect are left to the night."""
+    spared: dict[str, str] = field(default_factory=dict)
+    """Why a module of the bundled suite need not run, by its name."""
+    reused: Sequence[TestRecord] = ()
+    """The base's tests of such modules."""
     inherited: Failures = field(default_factory=dict)
     """The failures that are not the candidate's fault."""
     tested: Tested | None = None
@@ -124,6 +129,8 @@ class Review:
     """Why it has none."""
     is_revert: bool = False
     """Whether the branch only undoes what has made the nights red, and so starts from the last good night."""
+    is_judged_again: bool = False
+    """Whether it has the results of a red review, since which only acceptances were added."""
 
 
 @dataclass
@@ -147,7 +154,9 @@ class Night:
 
     def scratch(self) -> Path:
         """Return a new directory for untracked and decrypted files, which CI must not cache with the state."""
-        return self.resources.enter_context(scratch_folder())
+        folder = self.resources.enter_context(scratch_folder())
+        self.resources.enter_context(removed_if_orphaned(folder))
+        return folder
 
     @property
     def examples(self) -> list[ExampleRun]:
@@ -158,6 +167,11 @@ class Night:
     def touched(self) -> list[ExampleRun]:
         """The examples that are tested."""
         return [one for one in self.examples if not one.is_untouched]
+
+    @property
+    def is_judged_again(self) -> bool:
+        """Whether it is a review that needs no hosts."""
+        return bool(self.review and self.review.is_judged_again)
 
     @contextmanager
     def only_warning(self, what: str) -> Iterator[None]:

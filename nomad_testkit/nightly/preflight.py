@@ -23,6 +23,7 @@ from nomad_testkit.provision.terraform.validation import validate_example
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
+from nomad_testkit.wait import Deadline
 
 _NOT_BUILT_YET = "ami-00000000000000000"
 
@@ -47,6 +48,11 @@ class Plan:
     def boots_vendor_images(self) -> bool:
         """Whether no AMI is under test, and the hosts boot what the configuration asks for."""
         return not (self.recipes or self.given)
+
+    @property
+    def deploys(self) -> bool:
+        """Whether a suite needs the example's cluster."""
+        return self.example is not None and list(self.suites) != ["ami"]
 
 
 def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Plan:
@@ -85,11 +91,11 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
     return plan
 
 
-def validated(project: Project, plan: Plan, progress: Progress) -> Plan:
+def validated(project: Project, plan: Plan, progress: Progress, limit: Deadline | None = None) -> Plan:
     """Let Terraform validate a plan's example, and add the versions that it has chosen. Raise TestkitError."""
-    if plan.example is None or list(plan.suites) == ["ami"]:
+    if plan.example is None or not plan.deploys:
         return plan
-    return replace(plan, versions=validate_example(plan.example, project.settings, progress))
+    return replace(plan, versions=validate_example(plan.example, project.settings, progress, limit))
 
 
 def chooses_its_images(example: Example, settings: Settings) -> bool:

@@ -14,7 +14,6 @@ from typing import Any
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import TestkitError, os_errors_as
 from nomad_testkit.files.git.command import answer, repository_of
-from nomad_testkit.files.orphans import removed_if_orphaned
 from nomad_testkit.files.private import private_folder
 from nomad_testkit.files.scratch import shown_path
 from nomad_testkit.files.snapshot import Signature, Snapshot, signature_of, signatures_of
@@ -58,9 +57,7 @@ class Checkout:
         with os_errors_as(TestkitError, f"no snapshot of {self.top} can be taken"):
             private_folder(night.first.places.artifacts)  # so that it is linked
             needs = ProjectNeeds(self.top, [one.planned for one in night.examples], self.repository)
-            scratch = night.scratch()
-            night.resources.enter_context(removed_if_orphaned(scratch))
-            snapshot = Snapshot(self.top, scratch, needs)
+            snapshot = Snapshot(self.top, night.scratch(), needs)
             self._linked = signatures_of(needs.inputs_in(snapshot.too_large))
             self._require_unchanged()
             night.resources.enter_context(_working_in(snapshot, night))

@@ -24,7 +24,9 @@ from nomad_testkit.nightly.revisions.build import build_candidate, has_stand_in,
 from nomad_testkit.nightly.revisions.keep import commit_night
 from nomad_testkit.nightly.rows import new_row, require_first_example, row_plan
 from nomad_testkit.nightly.session.suites import run_suites
+from nomad_testkit.nightly.validation import providers_installed_meanwhile, validated_meanwhile
 from nomad_testkit.nightly.verdict import judge_example, why_no_rollout
+from nomad_testkit.provision.terraform.shared_providers import providers_shared
 from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
 from nomad_testkit.results.result import PASSED, TEST, Result
 from nomad_testkit.substitutions import stand_ins_excused
@@ -60,14 +62,14 @@ def _run_steps(night: Night, mode: Mode, screen: Screen) -> None:
     if not night.touched:
         night.is_final = True
         return
-    for example in night.touched:
-        with example.step("preflight"):
-            mode.check(example)
+    night.resources.enter_context(providers_shared(night.scratch() / "providers.json"))
     try:
-        _build(night, mode, screen)
-        mode.provide_start()
-        for example in night.touched:
-            _test(night, example, mode, screen)
+        with validated_meanwhile(night, list(filter(mode.validates, night.touched)), screen):
+            _build(night, mode, screen)
+        with providers_installed_meanwhile(night):
+            mode.provide_start()
+            for example in night.touched:
+                _test(night, example, mode, screen)
     except BaseException:
         for example in reversed(night.examples):  # without a verdict, nobody needs what was built
             mode.store.discard(example.candidate, example.name)
@@ -123,8 +125,7 @@ def _test(night: Night, example: ExampleRun, mode: Mode, screen: Screen) -> None
         require_whole_amis(replace(example, start=start))
         example.start = replace(start, baseline=find_baseline(example, start, mode.nights, screen))
     with example.step("suites"), room_watched(example):
-        screen.step("suites", "launching the hosts")
-        example.tested = run_suites(example, screen)
+        example.tested = mode.earlier_session(example) or run_suites(example, screen)
         example.tested.require_verdict()
     mode.attribute(example)
 
@@ -140,6 +141,8 @@ def _judge(example: ExampleRun, mode: Mode, screen: Screen) -> None:
 
 def _search(night: Night, screen: Screen) -> None:
     """Search for the culprit in the first red example that allows it; the time limit is the whole night's."""
+    if night.is_judged_again:  # it has no hosts
+        return
     for example in night.touched:
         if example.judged[1].passed or not example.start.exists:
             continue

@@ -50,7 +50,9 @@ def judge_example(example: ExampleRun) -> Verdict:
     has_finished = verdict.passed or report.outcome == "passed"
     if has_finished and example.request.base is not None and (lost := _deselected(example)):
         verdict = judge(report.planned, [*results, *lost], earlier, example.acceptances, utc_today())
-    if left := {test.nodeid for test in report.tests if test.is_left}:  # an acceptance may be for one of them
+    without_result = example.spared.keys() - {test.bundled_module for test in example.reused}
+    left = {test.nodeid for test in report.tests if test.is_left or test.bundled_module in without_result}
+    if left:  # an acceptance may be for one of them
         return replace(verdict, spent=[], excused=[one for one in verdict.excused if left.isdisjoint(one.tests)])
     return verdict
 

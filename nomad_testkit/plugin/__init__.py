@@ -9,7 +9,8 @@ import os
 import platform
 import sys
 from collections.abc import Generator, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ import pytest
 from nomad_testkit.bundled_suites import SUITES
 from nomad_testkit.errors import PreflightError, SettingsError, TestkitError, UsageError, full_message
 from nomad_testkit.plugin import options, overrides, topologies
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.session import (
     ASKED_FOR,
     CLUSTER_FIXTURES,
@@ -77,7 +79,13 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the markers, and load the settings."""
+    """Register the markers, share a night's providers, and load the settings."""
+    if note := request_of(config).providers:
+        from nomad_testkit.provision.terraform.shared_providers import providers_shared
+
+        stack = ExitStack()
+        stack.enter_context(providers_shared(Path(note)))
+        config.add_cleanup(stack.close)
     for name, meaning in _MARKERS.items():
         config.addinivalue_line("markers", f"{name}: {meaning}")
     try:

@@ -28,6 +28,8 @@ KNOWN = "known warning"
 _LOSS_SECONDS_IN_A_TRIAL = 15.0
 """The night has already shown that the loss lasts."""
 NOT_COMPARED = "not compared"
+STOPPED_WATCHING = "stopped watching"
+"""The name of a test's property, if a loss has ended the comparison before a new error could recur."""
 _TOLD = ("accepted loss", "changed", NOT_COMPARED)
 _ACCEPTANCES: pytest.StashKey[list[Accepted]] = pytest.StashKey()
 _baseline: pytest.StashKey[Record | None] = pytest.StashKey()

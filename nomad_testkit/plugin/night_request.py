@@ -54,6 +54,17 @@ class SessionRequest:
     trial: TrialRequest | None = None
     long_waits: str | None = None
     """The file that gets a line for each long wait, while it lasts."""
+    has_second_cluster: bool = False
+    """Whether a separate worker runs the suites that restart agents and hosts, on a cluster of its own."""
+    spared: Mapping[str, str] = field(default_factory=dict)
+    """Why a module of the bundled suite need not run, by its name."""
+    providers: str | None = None
+    """The file that lists the providers of Terraform that the night has installed."""
+
+    @property
+    def workers(self) -> int:
+        """The number of pytest-xdist's workers that the night has chosen; 1 if it has chosen none."""
+        return 1 + bool(self.apart) + self.has_second_cluster
 
     def option(self, file: Path) -> str:
         """Write the request to a file, and return the option that names it."""

@@ -162,7 +162,7 @@ def join_workers(config: pytest.Config) -> WorkerGroup:
 
     if WORKERS not in config.stash:
         # Workers that run different suites have nothing in common, and none waits for another to destroy its cluster.
-        is_apart = request_of(config).apart
+        is_apart = request_of(config).workers > 1
         config.stash[WORKERS] = WorkerGroup() if is_apart else WorkerGroup.of(os.environ, _workers_state(config))
     config.stash[WORKERS].join()
     return config.stash[WORKERS]

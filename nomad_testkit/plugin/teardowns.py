@@ -1,4 +1,4 @@
-"""Spare a night the slower of its two teardowns."""
+"""Spare a night all of Terraform's teardowns but one."""
 
 from __future__ import annotations
 
@@ -14,6 +14,6 @@ from nomad_testkit.targets.embedded.imported import home_of
 
 def spare_teardown(cluster: Cluster, settings: Settings, config: pytest.Config) -> None:
     """Let a cluster end with its embedded EC2, if another worker proves that Terraform can destroy the same."""
-    has_own_cloud = request_of(config).apart and not (settings.ami and home_of(settings.ami))
-    if has_own_cloud and not settings.allow_outside:
-        Run.find(cluster.run_id).amend({ENDS_WITH_ITS_CLOUD: True})
+    has_own_cloud = request_of(config).workers > 1 and not (settings.ami and home_of(settings.ami))
+    if has_own_cloud and not settings.allow_outside and (run := Run.by_id(cluster.run_id)):
+        run.amend({ENDS_WITH_ITS_CLOUD: True})

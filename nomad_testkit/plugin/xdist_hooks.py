@@ -9,7 +9,7 @@ import pytest
 
 from nomad_testkit.plugin import topologies
 from nomad_testkit.plugin.night_request import request_of
-from nomad_testkit.plugin.session import LINES, SETTINGS, write_lines
+from nomad_testkit.plugin.session import LINES, SETTINGS, usable_settings, write_lines
 from nomad_testkit.plugin.xdist_credentials import offer_roles
 from nomad_testkit.settings import Settings
 
@@ -20,6 +20,7 @@ _REFUSED = "nomad_testkit_refused"
 """The key of a usage error in a worker's output."""
 _GROUPS = "nomad_testkit_groups"
 """The key, in a worker's input, of the channel for its tests' groups."""
+_SECOND = "second cluster"
 _workers_said = pytest.StashKey[list[str]]()
 _starting = pytest.StashKey[dict[str, "FileLock | None"]]()
 _groups = pytest.StashKey[dict[int, str]]()
@@ -62,12 +63,28 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     channel = getattr(session.config, "workerinput", {}).get(_GROUPS)
     if channel is None:
         return
-    if apart := request_of(session.config).apart:
-        groups = {at: apart if item.get_closest_marker(apart) else "others" for at, item in enumerate(session.items)}
+    if request_of(session.config).workers > 1:
+        groups = dict(enumerate(map(_worker_in_a_night, session.items)))
     else:
         groups = topologies.groups(session.items)
     if groups:
         channel.send(groups)
+
+
+def _worker_in_a_night(item: pytest.Item) -> str:
+    asked = request_of(item.config)
+    if asked.apart and item.get_closest_marker(asked.apart):
+        return asked.apart
+    is_spared = topologies.bundled_module(item.path) in asked.spared
+    return _SECOND if asked.has_second_cluster and topologies.disruption(item) and not is_spared else "others"
+
+
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Leave it to the first cluster of a night to prove that Terraform can destroy it."""
+    if _worker_in_a_night(item) == _SECOND and (cluster := getattr(item, "funcargs", {}).get("nomad_cluster")):
+        from nomad_testkit.plugin.teardowns import spare_teardown
+
+        spare_teardown(cluster, usable_settings(item.config), item.config)
 
 
 @pytest.hookimpl(optionalhook=True)

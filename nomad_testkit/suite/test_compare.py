@@ -20,7 +20,14 @@ from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
 from nomad_testkit.baseline.host_news import LEFT, differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import JOB_SPECS, Record, write_record
-from nomad_testkit.plugin.baseline_hooks import NOT_COMPARED, baseline_of, loss_seconds, new_baseline_of, tell
+from nomad_testkit.plugin.baseline_hooks import (
+    NOT_COMPARED,
+    STOPPED_WATCHING,
+    baseline_of,
+    loss_seconds,
+    new_baseline_of,
+    tell,
+)
 from nomad_testkit.plugin.judging import is_accepted
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import note_results, usable_settings
@@ -62,6 +69,8 @@ def test_nothing_is_lost(
     with probed(nomad_cluster, _nomad_waivers, glance, identities) as observer:
         if earlier and not glance.record:
             observer.compared_with(earlier, within=loss_seconds(request.config), is_intended=is_intended)
+            if observer.has_stopped_watching:
+                tell(request.node, STOPPED_WATCHING, ["a new error"])
         record = observer.record()
     if glance.record:
         record, found = glance.record, glance.found

@@ -551,6 +551,19 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("nightly/steps.py", "cli_review::test_an_input_outside_of_the_snapshot_has_to_stay"): [
         ("_run_steps", "if mode.checkout:", "if False:")
     ],
+    ("provision/terraform/shared_providers.py", "shared_providers"): [
+        ("Installed.fits", "not self.asked and configuration", "configuration"),
+        ("Installed.fits", " or not own.has_hashes", " or True"),
+    ],
+    ("nightly/validation.py", "validation_meanwhile"): [("validated_meanwhile", "        validation.result()\n", "")],
+    ("nightly/review/red_reviews.py", "cli_review::test_any_other_review_after_a_red_one_runs"): [
+        ("RedReviews.before_acceptances", ") < set(", ") <= set("),
+        ("_has_judged_everything", "ROLLOUT.name and test.bad", "ROLLOUT.name and False"),
+        ("RedReviews._file", ", base.amis, of_base]", "]"),
+    ],
+    ("nightly/review/rule.py", "cli_review::test_a_suite_with_the_same_inputs_has_the_bases_result"): [
+        ("Rule.is_only_a_job", " and not self._beyond_jobs.enters(name)", "")
+    ],
     ("files/git/edited_lines.py", "change_lines"): [("published_lines", " if line.file not in secret", "")],
     ("scenarios/glance.py", "host_news"): [("Glance.__call__", "if compare(old, new).losses:", "if False:")],
     ("baseline/host_news.py", "host_news"): [("_reaches_hosts", "not _AROUND_HOSTS.match", "_HOSTS.match")],

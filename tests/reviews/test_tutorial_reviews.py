@@ -48,7 +48,8 @@ def _a_change_around_the_hosts_is_green(runner: Runner, ami: str) -> None:
     edit(runner, CONFIGURATION, "  assume_role_policy", '  description = "Nomad"\n  assume_role_policy')
     green = review(runner, is_green=True)
     assert (green["ami"], green["releasable"], stored(runner)) == (ami, False, {ami})
-    assert {"build", "ami", "basics", "reboot"} <= set(green["review"]["left_to_night"])
+    assert {"build", "basics", "reboot"} <= set(green["review"]["left_to_night"])
+    assert green["review"]["reused"] == ["ami"]
     assert "description" in [one["key"] for one in green["changes"]]
     assert {one["subject"]: one["outcome"] for one in green["results"]}[UPGRADE] == "passed"
 

@@ -13,7 +13,7 @@ from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.night import ExampleRun, Night, Step
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.news import differences_of
-from nomad_testkit.nightly.output.review_lines import inherited_failures, left_to_night
+from nomad_testkit.nightly.output.review_lines import inherited_failures, left_to_night, reused_suites
 from nomad_testkit.nightly.output.summary import ExampleSummary, StepFailure, Summary
 from nomad_testkit.nightly.request import write_artifact
 from nomad_testkit.report.causes import Failure, causes, whole_parts
@@ -169,6 +169,8 @@ def _of_review(night: Night) -> dict[str, Any] | None:
         "called_for_build": list(review.change.build_reasons),
         "revert": review.is_revert,
         "left_to_night": left,
+        "reused": [of_example(one.name, suite) for one in night.examples for suite in reused_suites(one)],
+        "judged_again": review.is_judged_again,
         "inherited": inherited,
         "added_acceptances": [
             {"id": one.id, "subject": one.subject, "values": one.values, "reason": one.reason, "example": one.example}

@@ -24,7 +24,7 @@ _WIDTH = 100
 
 
 def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
-    """Yield the lines of one example that are never left out: the base's failures, and what is left to the night."""
+    """Yield the lines of one example that are never left out: the base's failures, and what has not run."""
     causes = list(grouped(replace(report, clusters=(), failures=tuple(inherited_failures(example)))))
     if len(causes) == 1:
         yield shortened(f"the base fails too: {cause_first(causes[0].sentence, causes[0].results)}", LONGEST)
@@ -33,6 +33,8 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
     if left := left_to_night(example):
         why = "the hosts get nothing new" if set(left) - {"build", "ami"} else "the template's inputs are the same"
         yield f"left to the night: {', '.join(left)}, since {why}"
+    if reused := reused_suites(example):
+        yield f"the base's result: {', '.join(reused)}, whose inputs are the same"
 
 
 def change_lines(review: Review, examples: Sequence[ExampleSummary]) -> Iterator[str]:
@@ -41,6 +43,8 @@ def change_lines(review: Review, examples: Sequence[ExampleSummary]) -> Iterator
     if reasons := listed(change.build_reasons, _WIDTH):
         has_template = plan is None or bool(plan.recipes)
         yield redact(f"called for a build: {reasons}" if has_template else f"all suites ran because of {reasons}")
+    if review.is_judged_again:
+        yield "judged again: the results of the last review, since only acceptances were added"
     if review.is_revert:
         yield f"not compared: {review.base}, since the branch only undoes changes that no night has shipped"
     used = set()
@@ -76,6 +80,12 @@ def without_effect(night: Night) -> Iterator[str]:
 def inherited_failures(example: ExampleRun) -> list[Result]:
     """List the failures that only pass because the base has them too."""
     return example.verdict.inherited if example.verdict else []
+
+
+def reused_suites(example: ExampleRun) -> list[str]:
+    """List the suites that have the base's result."""
+    modules = dict.fromkeys(test.bundled_module for test in example.reused) if example.verdict else {}
+    return [module.removeprefix("test_") for module in modules]
 
 
 def left_to_night(example: ExampleRun) -> list[str]:

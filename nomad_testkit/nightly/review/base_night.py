@@ -49,8 +49,9 @@ class BaseMode(Mode):
     def read_inputs(self) -> None:
         """Its checkout is a copy already."""
 
-    def check(self, example: ExampleRun) -> None:
+    def validates(self, example: ExampleRun) -> bool:
         """The deployment validates it."""
+        return False
 
     def reusable_amis(self) -> Mapping[str, str]:
         """Return the AMIs that the review has found."""

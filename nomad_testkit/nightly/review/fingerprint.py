@@ -6,7 +6,7 @@ import hashlib
 import os
 import re
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields
 from itertools import chain, islice
 from operator import attrgetter
@@ -54,9 +54,13 @@ def fingerprint_of(repository: Repository, tree: Tree, request: Request) -> Fing
             inputs[part].append(f"{name}={value}")
     chosen = [*request.suites, *request.pytest_options, os.environ.get("PYTEST_ADDOPTS", "")]
     inputs[TESTS] += [*map(digest, chosen), f"own settings: {tree.has_own_settings}"]
-    today = utc_today()
-    inputs[ACCEPTANCES] = [repr(_MEANING(one)) for one in tree.acceptances if not one.is_expired(today)]
+    inputs[ACCEPTANCES] = meanings_of(tree.acceptances)
     return {part: checksum("\n".join(sorted(texts)), 16) for part, texts in inputs.items()}
+
+
+def meanings_of(acceptances: Iterable[Accepted]) -> list[str]:
+    """Return a text for each acceptance that is in force, whichever file has it."""
+    return [repr(_MEANING(one)) for one in acceptances if not one.is_expired(utc_today())]
 
 
 def needs_build(setting: str) -> bool:

@@ -32,6 +32,8 @@ class Change:
     has_same_tests: bool
     """Whether the settings are the same, and only the template or Terraform names each changed file."""
     base_has_settings: bool
+    has_same_suites: bool = False
+    """Whether the settings are the same, and of all that the tests read only jobs have changed."""
 
     @classmethod
     def since(cls, commit: str, repository: Repository, request: Request) -> Change:
@@ -52,7 +54,9 @@ class Change:
         reasons = sorted({name for name, affected in files if TEMPLATE in affected})
         reasons.sort(key=lambda name: TEMPLATE not in repository.rule.readers_of(name))  # the template's own first
         keys = sorted(key for key in {*old.keys, *new.keys} if old.keys.get(key) != new.keys.get(key))
-        readers = [repository.rule.readers_of(name) for name, affected in files if TESTS in affected]
+        of_tests = [name for name, affected in files if TESTS in affected]
+        readers = list(map(repository.rule.readers_of, of_tests))
+        has_same_settings = not keys and old.has_own_settings == new.has_own_settings
         return cls(
             of_base=before,
             of_branch=now,
@@ -64,6 +68,7 @@ class Change:
             added_waivers=[line for line in _waivers(new) if line not in waived],
             has_same_tests=not (keys or ACCEPTANCES in parts) and all(some and TESTS not in some for some in readers),
             base_has_settings=old.has_own_settings,
+            has_same_suites=has_same_settings and all(map(repository.rule.is_only_a_job, of_tests)),
         )
 
     @property

@@ -18,19 +18,23 @@ from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Night, Review
 from nomad_testkit.nightly.output.files import begin_outputs
 from nomad_testkit.nightly.output.screen import Screen
+from nomad_testkit.nightly.preflight import validated
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.base_night import run_base_night
 from nomad_testkit.nightly.review.inputs import Change
 from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
 from nomad_testkit.nightly.review.mistyped import is_mistyped, refuse_unusable
 from nomad_testkit.nightly.review.reach import TEMPLATE
+from nomad_testkit.nightly.review.red_reviews import RedReview, RedReviews
 from nomad_testkit.nightly.review.remembering import is_of_its_files, version_of
 from nomad_testkit.nightly.review.reverts import RedNight, only_undoes, red_night_before
+from nomad_testkit.nightly.review.same_inputs import spare_suites
 from nomad_testkit.nightly.review.tree import Repository
 from nomad_testkit.nightly.revisions.last_good import last_good_night
 from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.revisions.suite_record import suites_in
 from nomad_testkit.nightly.revisions.versions import Version, amis_for, tested_version
+from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.nightly.session.suites import roll_start
 from nomad_testkit.nightly.snapshot import Checkout
 from nomad_testkit.nightly.verdict import left_suites
@@ -52,6 +56,7 @@ class ReviewMode(Mode):
     _repository: Repository
     _review: Review
     _red: RedNight | None = None
+    _before_acceptances: RedReview | None = None
 
     def __init__(self, night: Night, screen: Screen) -> None:
         super().__init__(night, screen)
@@ -89,11 +94,26 @@ class ReviewMode(Mode):
             if night.touched:
                 review.base = self._base = replace(self._base, top=checkout.enter_snapshot())
                 review.version = tested_version(change.of_base, self._versions())
+                self._before_acceptances = self._review_before_acceptances()
+                review.is_judged_again = self._before_acceptances is not None
 
-    def check(self, example: ExampleRun) -> None:
-        """Validate it, unless the deployment comes next, and does that."""
-        if not (self._review.version and self._review.change.is_only_terraform):
-            super().check(example)
+    @property
+    def _red_reviews(self) -> RedReviews:
+        return RedReviews(self.nights.versions.folder / "red-reviews")
+
+    def _review_before_acceptances(self) -> RedReview | None:
+        review, plan = self._review, self.night.first.planned[1]
+        if review.version is None or self._reverted_night():
+            return None
+        found = self._red_reviews.before_acceptances(review.change, review.version, self.night)
+        amis = self.reusable_amis() if plan.recipes else plan.given
+        return found if found and found.amis == amis else None
+
+    def validates(self, example: ExampleRun) -> bool:
+        """Not if the deployment comes next, and does that."""
+        review = self._review
+        has_same_template = review.change.has_same_suites and TEMPLATE not in review.change.parts
+        return not (review.is_judged_again or (review.version and has_same_template))
 
     def reusable_amis(self) -> Mapping[str, str]:
         """Build only if the template's inputs are new."""
@@ -175,6 +195,8 @@ class ReviewMode(Mode):
         has_same_amis = amis == candidate.amis
         example.inherited = findings.failures
         example.may_leave = self._review.change.is_only_terraform and has_same_amis and not self.request.suites
+        if has_same_amis:
+            spare_suites(example, self._review.change, findings)
         with self._reading():
             file, folder = self.night.scratch() / "record.json", None
             write_record(findings.record, file)
@@ -203,14 +225,22 @@ class ReviewMode(Mode):
         baseline = Baseline(None, Record({}, results=spent), "" if may_record else f"the base has no results: {why}")
         return Revision({}, folder, "base", base.commit, base.commit[:7], baseline=baseline, gaps=[gap])
 
+    def earlier_session(self, example: ExampleRun) -> Tested | None:
+        """Return that of the red review, if only acceptances were added since."""
+        if self._before_acceptances is None:
+            return None
+        self.screen.step("suites", "no hosts: only acceptances were added since the last review of these files")
+        with errors_as(TestkitError, "the results of the last review cannot be restored", OSError):
+            return self._before_acceptances.session_of(example)
+
     def attribute(self, example: ExampleRun) -> None:
         """If the rollout has failed, repeat it on the base, to see whether the branch is the cause."""
         if example.report.outcome == "passed":
             return
         with example.step("attribution"):
             if any(test.reporter for test in example.report.tests):  # without a cluster, the review is red anyway
-                if not example.planned[1].versions:
-                    super().check(example)  # an invalid configuration is bad input, as in a night
+                if not example.planned[1].versions:  # an invalid configuration is bad input, as in a night
+                    validated(*example.planned, self.screen.detail)
             # That session has today's settings, so they have to be the base's.
             elif _may_repeat_rollout(example) and self._review.change.has_same_tests:
                 self.screen.step("base", "repeating the rollout on it, to see whether the branch is the cause")
@@ -227,6 +257,8 @@ class ReviewMode(Mode):
             if is_of_its_files(night):
                 is_whole = all(map(_has_run_all_suites, night.examples))
                 self.nights.versions.add(version_of(night, review.change.of_branch, with_findings=is_whole))
+            if is_of_its_files(night) and review.version and not review.is_revert:
+                self._red_reviews.update(review.change, review.version, night)
         needed = {*night.first.candidate.amis.values(), *night.first.planned[0].settings.var.values()}
         if review.version:
             needed.update(review.version.amis.values())

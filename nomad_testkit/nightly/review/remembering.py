@@ -5,6 +5,7 @@ from __future__ import annotations
 from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.review.fingerprint import Fingerprint
+from nomad_testkit.nightly.review.same_inputs import reusable_tests
 from nomad_testkit.nightly.revisions.keep import records_of
 from nomad_testkit.nightly.revisions.versions import Findings, Version
 from nomad_testkit.provision.terraform.stored import Inputs
@@ -37,7 +38,8 @@ def _findings(example: ExampleRun) -> Findings:
         for one in (*verdict.failures, *verdict.inherited)
         if one.kind != STEP and (has_fixed_baseline or not one.is_loss) and not _is_only_in(one, of_the_way)
     ]
-    return Findings(record or suites, Inputs.read(copy) if copy else None, {one.id: one.values for one in own})
+    inputs, failures = Inputs.read(copy) if copy else None, {one.id: one.values for one in own}
+    return Findings(record or suites, inputs, failures, reusable_tests(report))
 
 
 def _is_only_in(failure: Result, tests: set[str]) -> bool:

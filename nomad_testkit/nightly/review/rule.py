@@ -34,6 +34,8 @@ class Rule:
     def __init__(self, top: Path, examples: Sequence[tuple[Project, Plan]], files: Mapping[str, str]) -> None:
         self._top, self._here = top, Path.cwd()
         self.reaches = {TEMPLATE: Reach(top), TESTS: Reach(top, runs_here=True)}
+        self._beyond_jobs = Reach(top, runs_here=True)
+        """What the tests read, other than the jobs that they submit."""
         self.build_folders: set[Path] = set()
         self.run_folders: set[Path] = set()
         """The directories that a run copies, or in which it runs scripts."""
@@ -82,6 +84,10 @@ class Rule:
         # A file without readers may be of a published module, whose interface each example compares.
         return (readers or everything - {TEMPLATE, TESTS}) | self._any_terraform
 
+    def is_only_a_job(self, name: str) -> bool:
+        """Return whether a file can affect only the suites that submit the project's jobs."""
+        return self.parts_with(name) == {TESTS} and not self._beyond_jobs.enters(name)
+
     def _readers_of(self, name: str) -> set[str]:
         """Return the parts that name a file, or anything of a directory."""
         return {part for part, reach in self.reaches.items() if reach.enters(name)}
@@ -116,21 +122,26 @@ class Rule:
         jobs = [*search.job_files(settings.jobs), *settings.job_var_file]
         self._plain.update(map(self._name, jobs))
         self.run_folders.update(script.parent.resolve() for script in scripts)
-        files = [*project.conftests, *scripts, *jobs]
+        files = [*project.conftests, *scripts]
         files += [file for path in settings.tests for file in (sorted(path.rglob("*.py")) or [path])]
-        files += [path / "*.nomad*" if path.is_dir() else path for path in settings.jobs]  # also the deleted ones
+        jobs += [path / "*.nomad*" if path.is_dir() else path for path in settings.jobs]  # also the deleted ones
         if project.overrides_example:
             self._any_terraform.add(TESTS)
             self.run_folders.add(self._top)
+        elif isinstance(plan.example, TerraformExample):
+            jobs.append(plan.example.folder / "*.nomad*")
         elif plan.example:
-            is_terraform = isinstance(plan.example, TerraformExample)
-            files += [plan.example.folder / "*.nomad*"] if is_terraform else [plan.example.file]
-        reach.add(files, self._here, self._here)
+            files.append(plan.example.file)
+        reach.add(jobs, self._here, self._here)
         with_jobs = [folder for path in settings.jobs for folder in search.job_configurations(path.absolute())]
-        for folder in filter(None, (settings.setup, *with_jobs)):
+        for folder in with_jobs:
             self._add_root(reach, folder, (), settings)
-        for line in settings.remote_states:
-            self._add_root(reach, line.directory, line.var_files, settings)
+        for one in (reach, self._beyond_jobs):
+            one.add(files, self._here, self._here)
+            if settings.setup:
+                self._add_root(one, settings.setup, (), settings)
+            for line in settings.remote_states:
+                self._add_root(one, line.directory, line.var_files, settings)
 
     def _name(self, path: Path) -> str:
         return os.path.relpath(path.resolve(), self._top)

@@ -15,10 +15,13 @@ from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.private import private_folder, replace_private
+from nomad_testkit.files.scratch import with_users_paths
+from nomad_testkit.files.typed_json import from_json
 from nomad_testkit.nightly.review.fingerprint import Fingerprint
 from nomad_testkit.nightly.review.reach import TEMPLATE
 from nomad_testkit.nightly.revisions.revision import Failures
 from nomad_testkit.provision.terraform.stored import Inputs
+from nomad_testkit.report.model import TestRecord
 
 _MOST = 12
 
@@ -32,6 +35,8 @@ class Findings:
     """Those of its Terraform configuration."""
     failures: Failures
     """Those that the version has not accepted."""
+    tests: Sequence[TestRecord] = ()
+    """Those of the suites whose result a branch with the same inputs may take."""
 
 
 @dataclass(frozen=True)
@@ -64,12 +69,13 @@ class KnownVersions:
                 "record": one.record.describe(),
                 "inputs": one.inputs and asdict(one.inputs),
                 "failures": one.failures,
+                "tests": list(map(asdict, one.tests)),
             }
             for name, one in version.examples.items()
         }
         kind = "tested" if examples else "built"
         file = private_folder(self.folder) / f"{kind}-{checksum(str(sorted(version.fingerprint.items())), 16)}.json"
-        replace_private(file, json.dumps(numbered({**vars(version), "examples": examples})))
+        replace_private(file, with_users_paths(json.dumps(numbered({**vars(version), "examples": examples}))))
         for old in self._files(kind)[_MOST:]:
             old.unlink()
 
@@ -82,7 +88,10 @@ def _read(file: Path) -> Version | None:
         facts = read_facts(file)
         examples = {
             name: Findings(
-                Record.from_description(one["record"]), one["inputs"] and Inputs(**one["inputs"]), dict(one["failures"])
+                Record.from_description(one["record"]),
+                one["inputs"] and Inputs(**one["inputs"]),
+                dict(one["failures"]),
+                [from_json(TestRecord, test) for test in one.get("tests", ())],
             )
             for name, one in facts["examples"].items()
         }

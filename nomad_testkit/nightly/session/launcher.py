@@ -18,6 +18,7 @@ from nomad_testkit.nightly.project import SUITE
 from nomad_testkit.nightly.request import LOG
 from nomad_testkit.nightly.session.child import Followed, followed, run_child, whole_lines
 from nomad_testkit.plugin.night_request import SessionRequest
+from nomad_testkit.provision.terraform.shared_providers import shared_note
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport, TestRecord
 
@@ -81,6 +82,8 @@ def run_session(
         request = replace(
             request or SessionRequest(), reply_to=channel.file.fileno(), is_live=True, long_waits=waits.name
         )
+        if note := shared_note():
+            request = replace(request, providers=str(note))
         ended = run_child(
             [sys.executable, "-m", "pytest", "--pyargs", SUITE, request.option(scratch / "request.json"), *options],
             quiet=quiet,

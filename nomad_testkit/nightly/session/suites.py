@@ -2,36 +2,32 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.bundled_suites import SUITES
-from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output.screen import LiveTests, Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places, Request, ami_options, infrastructure_options
+from nomad_testkit.nightly.review.same_inputs import with_reused
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.launcher import Tested, Watch, run_session
+from nomad_testkit.nightly.session.workers import can_use_second_cluster, has_rollout, why_in_turn
 from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.results.acceptances import receipts_in
 from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.scenarios.boot import NO_KVM, NOT_BOOTED, TURNED_OFF
 from nomad_testkit.settings import Settings
-from nomad_testkit.targets.embedded import capacity
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
-_USUAL_SIZES = {"nomad_servers": 3, "nomad_clients": 6}
-_SPARE_BYTES = 3 * 2**30
-"""For two clouds, and two runs of Terraform with the AWS provider."""
 
 
 def run_suites(example: ExampleRun, screen: Screen) -> Tested:
     """Run the plan's suites on the candidate."""
     (project, plan), request, places, start = example.planned, example.request, example.places, example.start
-    asked = replace(session_request(example), substitutions=str(places.folder))
+    screen.step("suites", "launching the hosts")
+    asked = replace(session_request(example), substitutions=str(places.folder), spared=example.spared)
     options = [*plan_options(plan), *start_options(start, project.settings), "-ra"]
     options += [f"--nomad-report={places.report}", f"--junitxml={places.junit}"]
     if "boot" in plan.suites and not request.suites and not project.settings.boot:
@@ -42,14 +38,9 @@ def run_suites(example: ExampleRun, screen: Screen) -> Tested:
         options += ami_options("ami", example.candidate.amis)
     if not (start.origin == "given" or request.suites):  # nobody asked for it, and a single server cannot be rolled
         options.append("--nomad-may-skip=rollout")
-    # With one server only a configuration is upgraded, and otherwise a worker would only cost its start.
-    has_rollout = start.configuration or (start.amis and project.settings.servers != 1)
-    if has_rollout and "rollout" in plan.suites and len(plan.suites) > 1:
-        if reason := _why_in_turn(project, plan):
-            screen.say(f"the rollout runs before the other suites: {reason}")
-        else:
-            options.append("--numprocesses=2")
-            asked = replace(asked, apart="rollout")
+    asked = _with_workers(asked, example, screen)
+    if asked.workers > 1:
+        options.append(f"--numprocesses={asked.workers}")
     if "compare" in plan.suites:
         options.append(f"--nomad-new-baseline={places.baseline}")
     options += request.session_options()
@@ -60,9 +51,22 @@ def run_suites(example: ExampleRun, screen: Screen) -> Tested:
     awaits_plan = asked.plans_first and bool(start.configuration) and "rollout" in plan.suites
     watch = replace(watch_of(project, screen), test=LiveTests(screen, example.acceptances, example.name, awaits_plan))
     tested = run_session(options, asked, quiet=request.quiet, watch=watch)
-    if tested.report and not tested.report.planned:
-        return replace(tested, report=replace(tested.report, planned=("the bundled tests",)))
-    return tested
+    if tested.report is None:
+        return tested
+    report = with_reused(tested.report, example.reused)
+    return replace(tested, report=replace(report, planned=report.planned or ("the bundled tests",)))
+
+
+def _with_workers(asked: SessionRequest, example: ExampleRun, screen: Screen) -> SessionRequest:
+    """Ask for a worker for the rollout, and then for one for the restarts, as far as this machine has room."""
+    if has_rollout(example):
+        if reason := why_in_turn(example, asked.workers + 1):
+            screen.say(f"the rollout runs before the other suites: {reason}")
+        else:
+            asked = replace(asked, apart="rollout")
+    if can_use_second_cluster(example) and not why_in_turn(example, asked.workers + 1):
+        asked = replace(asked, has_second_cluster=True)
+    return asked
 
 
 def session_request(example: ExampleRun) -> SessionRequest:
@@ -134,34 +138,3 @@ def roll_start(example: ExampleRun, screen: Screen) -> Tested:
     options += [*infrastructure_options(start.configuration), *start_options(start, project.settings)]
     options += Places.within(project.places.of_base).options()
     return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))
-
-
-def _why_in_turn(project: Project, plan: Plan) -> str:
-    """Return why the rollout cannot run beside the other suites; empty if it can."""
-    settings = project.settings
-    if settings.target != EmbeddedTarget.name:
-        return "two copies of a configuration in one account may need the same names"
-    if settings.allow_outside:
-        return "two copies of the configuration would act on the same things outside the target"
-    if not project.allows_workers:
-        return "pytest's options decide on its workers"
-    if len(os.sched_getaffinity(0)) < 2:
-        return "this machine has one processor"
-    # The rollout launches a successor before it terminates a host.
-    hosts = 2 * _hosts_of(plan.example) + 2
-    memory, inotify = capacity.memory(), capacity.inotify()
-    if memory is None or memory.hosts < hosts + _SPARE_BYTES // capacity.HOST_BYTES:
-        return "this machine has too little memory for two clusters"
-    if inotify is not None and inotify.hosts < hosts:
-        return f"two clusters need more {inotify.limit}"
-    return ""
-
-
-def _hosts_of(example: Example | None) -> int:
-    """Estimate a cluster's size; of Terraform, only a plan would know it."""
-    total = 0
-    for role, usual in _USUAL_SIZES.items():
-        names = example.size_variables(role) if example else ()
-        sizes = [str(example.variables.get(name)) for name in names if example and name]
-        total += sum(map(int, sizes)) if sizes and all(map(str.isdecimal, sizes)) else usual
-    return total

@@ -496,6 +496,33 @@ def test_the_rollout_runs_beside_the_other_suites_where_there_is_room(
     assert nights.asked.apart is None  # in an account
 
 
+@pytest.mark.parametrize(
+    ("options", "cores", "workers"),
+    [
+        ((), 2, (None, True)),
+        ((), 1, (None, False)),
+        (("--target", "aws"), 4, (None, False)),
+        (("--suite", "reboot"), 2, (None, False)),
+        (("--suite", "colocated"), 2, (None, False)),
+        (("--from-ami", "ami-4567abcd"), 2, ("rollout", False)),
+        (("--from-ami", "ami-4567abcd"), 3, ("rollout", True)),
+    ],
+)
+def test_the_restarts_get_a_second_cluster_where_there_is_room(
+    options: tuple[str, ...],
+    cores: int,
+    workers: tuple[str | None, bool],
+    nights: Nights,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(cores)))
+    monkeypatch.setattr(capacity, "memory", lambda: SimpleNamespace(hosts=1000))
+    monkeypatch.setattr(capacity, "inotify", lambda: None)
+    assert call("nightly", "--ami", "ami-0123abcd", *options).exit_code == 0
+    assert (nights.asked.apart, nights.asked.has_second_cluster) == workers
+    assert nights.given("--numprocesses") == ([str(nights.asked.workers)] if any(workers) else [])
+
+
 def test_a_night_is_compared_with_the_last_good_one(nights: Nights) -> None:
     assert nights.night(True)["not_compared"] == ["everything: there is no last good night"]
     nights.node_class = ""

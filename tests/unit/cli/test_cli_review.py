@@ -20,6 +20,7 @@ from nomad_testkit.nightly.review import base_night
 from nomad_testkit.nightly.review.base_night import run_task
 from nomad_testkit.nightly.session import suites
 from nomad_testkit.nightly.steps import run_night
+from nomad_testkit.plugin.baseline_hooks import STOPPED_WATCHING
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.result import DEFECT, FAILED, STEP, Result
 from nomad_testkit.scenarios.rollout.change import UNDEPLOYABLE
@@ -53,6 +54,8 @@ class Sessions:
         self.nights, self.deployed, self.told = nights, [], None
         self.checkout, self.meanwhile = Path.cwd(), lambda: None
         """What the user does in the checkout as each session begins."""
+        self.more = []
+        """Further tests of each session."""
 
     def __call__(self, options, asked=None, *, quiet, watch):
         nights = self.nights
@@ -74,10 +77,17 @@ class Sessions:
             nights.tests.append(TestRecord("test_rollout.py::c", "error", subject=UPGRADE, results=(gap,)))
         if "dead" in files:
             nights.tests.append(TestRecord("a::b", "error", headline="no leader", reporter="a::b"))
+        has_failed = bool(nights.tests)
+        for test in self.more:
+            is_spared = asked and test.bundled_module in asked.spared
+            nights.tests.append(
+                TestRecord(test.nodeid, "skipped", subject=test.subject, is_excused=True) if is_spared else test
+            )
+            has_failed |= test.bad and not is_spared
         tested = nights.run_session(options, quiet=quiet)
         if "deselected" in files:
             tested = replace(tested, report=replace(tested.report, tests=tested.report.tests[1:]))
-        return replace(tested, status=1, report=replace(tested.report, outcome="failed")) if nights.tests else tested
+        return replace(tested, status=1, report=replace(tested.report, outcome="failed")) if has_failed else tested
 
     @property
     def versions(self):
@@ -264,6 +274,98 @@ def test_an_added_acceptance_is_shown_and_a_withdrawn_one_is_tested():
     on_main({})
     shutil.rmtree("nomad-accepted")
     review({}, exits=1)
+
+
+def accept_all():
+    assert call("accept", "--all", "--reason", "Known.").exit_code == 0
+
+
+def test_the_review_after_accept_needs_no_session(sessions):
+    red = review({"infra/defect": "slow", "infra/class": ""}, exits=1)
+    sessions.deployed.clear()
+    assert call("accept", red["failures"][0]["id"], "--reason", "Known.").exit_code == 0
+    half = review({}, exits=1)
+    assert [one["id"] for one in half["failures"]] == [red["failures"][1]["id"]]
+    accept_all()
+    commit_all(Path(), then_branch="change")
+    git(Path(), "branch", "-f", "main", "HEAD~")
+    lines = screen().splitlines()
+    assert (lines[0][:7], sessions.deployed) == ("passed:", [])
+    assert "judged again: the results of the last review, since only acceptances were added" in lines
+    facts = json.loads(Path("nomad-artifacts/night.json").read_text())
+    assert [one["id"] for one in facts["results"]] == [one["id"] for one in red["results"]]
+    assert (facts["review"]["judged_again"], red["review"]["judged_again"]) == (True, False)
+
+
+@pytest.mark.parametrize(
+    "why", ["nothing is accepted", "an edit", "another base", "a rollout", "a watch", "a missing test", "a night"]
+)
+def test_any_other_review_after_a_red_one_runs(nights, sessions, why):
+    if why == "a watch":
+        sessions.more = [TestRecord("c::w", "passed", subject="test_compare::w", properties=((STOPPED_WATCHING, ""),))]
+    options = ["--suite", "compare"] if why == "a missing test" else []
+    review({"infra/outage" if why == "a rollout" else "infra/defect": "slow"}, *options, exits=1)
+    if why != "nothing is accepted":
+        accept_all()
+    if why == "an edit":
+        save({"infra/boot.sh": "second"})
+    if why == "another base":
+        git(Path(), "stash", "-u")
+        nights.night(True)
+        git(Path(), "stash", "pop")
+    sessions.deployed.clear()
+    call("nightly" if why == "a night" else "review", "--target", "aws", *options)
+    assert sessions.deployed
+
+
+JOB = {"pytest.ini": f"{INI}nomad_jobs = a.nomad\nnomad_servers = 1\n", "a.nomad": 'job "a" {}'}
+EDITED_JOB = {"a.nomad": 'job "a" { priority = 1 }'}
+WARNING = {"rule": "a-rule", "status": "warning", "found": "it is so", "hosts": [], "remedy": ""}
+
+
+def with_suites(sessions, files=None):
+    on_main({**JOB, **(files or {})})
+    sessions.more = [
+        TestRecord("test_ami.py::a", "passed", subject="test_ami::a", findings=(WARNING,)),
+        TestRecord("test_basics.py::a", "passed", subject="test_basics::a"),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("of_base", "files", "spared"),
+    [
+        ({}, EDITED_JOB, ["test_ami", "test_basics", "test_rollout"]),
+        ({"pytest.ini": f"{INI}nomad_jobs = a.nomad\n"}, EDITED_JOB, ["test_ami", "test_basics"]),
+        ({}, {**EDITED_JOB, "infra/boot.sh": "second"}, ["test_ami"]),
+        ({}, {**EDITED_JOB, "packer/a.pkr.hcl": "# new"}, []),
+        ({}, {**EDITED_JOB, "pytest.ini": f"{JOB['pytest.ini']}nomad_timeout = 9"}, []),
+        ({"conftest.py": 'JOB = "a.nomad"'}, EDITED_JOB, []),
+    ],
+)
+def test_a_suite_with_the_same_inputs_has_the_bases_result(sessions, of_base, files, spared):
+    with_suites(sessions, of_base)
+    answer = review(files)
+    assert sorted(sessions.told.spared) == spared
+    assert answer["review"]["reused"] == [name.removeprefix("test_") for name in spared[:2]]
+    outcomes = {one["subject"]: one["outcome"] for one in answer["results"]}
+    assert (outcomes["test_ami::a"], outcomes["test_basics::a"]) == ("passed", "passed")
+
+
+def test_a_suite_that_has_failed_on_the_base_runs_again(sessions):
+    with_suites(sessions)
+    sessions.more.append(failing("test_basics", "b", "slow"))
+    assert review(EDITED_JOB)["review"]["reused"] == ["ami"]
+
+
+def test_a_review_with_the_bases_results_is_the_next_ones_base(sessions):
+    with_suites(sessions)
+    commit_all(Path(), then_branch="one")
+    on_main(EDITED_JOB)
+    assert "the base's result: ami, basics, whose inputs are the same" in screen().splitlines()
+    commit_all(Path(), then_branch="two")
+    sessions.deployed.clear()
+    review({"packer/a.pkr.hcl": "# new"}, "--base", "one")  # the AMI's warning is not new
+    assert len(sessions.deployed) == 1
 
 
 def subjects(answer):

@@ -11,6 +11,7 @@ import pytest
 from fake_clusters import FAKES, deployments_alone, log
 
 from nomad_testkit.plugin.ci_hooks import in_repository
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.report.model import RunReport
 
 TESTS = """
@@ -80,6 +81,26 @@ def test_the_rollout_has_a_worker_that_the_other_does_not_wait_for(
     assert report.outcome == "passed"
     assert workers["test_cluster"] == workers["test_more"] != workers["test_rollout"]
     assert log(pytester) == ["open", "deploy", "destroy", "close"]
+
+
+def test_restarts_have_their_own_cluster_and_a_spared_suite_is_skipped(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    deployments_alone(pytester, monkeypatch)
+    pytester.makeconftest(FAKES)
+    modules = ("test_cluster", "test_basics", "test_reboot", "test_timers")
+    pytester.makepyfile(**{f"made/nomad_testkit/suite/{name}": "def test_a(nomad_cluster): pass" for name in modules})
+    with tempfile.TemporaryFile() as result:
+        asked = SessionRequest(result.fileno(), has_second_cluster=True, spared={"test_basics": "it is the same"})
+        command = [sys.executable, "-m", "pytest", "-p", "nomad_testkit.plugin", "--nomad-report=page.html", "-n2"]
+        command += [asked.option(pytester.path / "asked.json"), "--nomad-planned=basics"]
+        command += ["-m", "not (basics or reboot)"]  # it collects these modules, whose made tests have no markers
+        subprocess.run(command, cwd=pytester.path, pass_fds=[result.fileno()], check=True)
+        result.seek(0)
+        tests = {test.bundled_module: test for test in pickle.load(result).tests}
+    assert tests["test_cluster"].worker != tests["test_reboot"].worker == tests["test_timers"].worker
+    assert (tests["test_basics"].is_excused, tests["test_basics"].headline) == (True, "it is the same")
+    assert log(pytester).count("deploy") == 2
 
 
 def test_a_usage_error_reaches_the_report(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
