@@ -60,6 +60,8 @@ from nomad_testkit.wait import Deadline
 EXAMPLE = "nomad-consul-ami"
 BUILD_SECONDS = 1800.0
 """For one image: on AWS its snapshot alone may take ten minutes."""
+_GRACE_SECONDS = 3
+"""An embedded EC2 ends with a killed process, and Packer would try for minutes to clean up in it."""
 
 
 def default_template() -> Path:
@@ -277,6 +279,7 @@ def _build(
                     made=made,
                     region=target.region,
                     meanwhile=meanwhile,
+                    grace=None if is_real_account(target) else _GRACE_SECONDS,
                 )
             except PackerError as error:
                 other = re.search(r"existing AMI: (ami-\w+)", str(error))

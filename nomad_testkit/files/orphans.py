@@ -21,13 +21,15 @@ class _Lifeline:
 
 
 @contextmanager
-def terminated_if_orphaned(pid: int) -> Iterator[None]:
+def terminated_if_orphaned(pid: int, grace: int | None = None) -> Iterator[None]:
     """Send a program exactly one SIGTERM if this process dies within the block.
 
     The kernel's parent-death signal comes once for each thread of the parent that the child is passed on to, and at a
-    second signal Terraform and Packer exit without writing their state or cleaning up.
+    second signal Terraform and Packer exit without writing their state or cleaning up. With `grace`, the program's
+    process group is killed so many seconds later.
     """
-    command = ["/bin/sh", "-c", 'read -r _ || kill -TERM "$0"', str(pid)]
+    then = "" if grace is None else f'; sleep {grace}; kill -s KILL -- "-$0"'
+    command = ["/bin/sh", "-c", f'read -r _ || {{ kill -TERM "$0"{then}; }}', str(pid)]
     quiet = subprocess.DEVNULL
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True) as guard:
         assert guard.stdin is not None

@@ -28,6 +28,14 @@ with terminated_if_orphaned(program.pid):
         os._exit(0)
     os.kill(os.getpid(), signal.SIGKILL)
 """
+STUBBORN = """
+import os, signal, subprocess
+from nomad_testkit.files.orphans import terminated_if_orphaned
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+program = subprocess.Popen(["sh", "-c", "sleep 120 & wait"], start_new_session=True)
+with terminated_if_orphaned(program.pid, grace=0):
+    os.kill(os.getpid(), signal.SIGKILL)
+"""
 
 
 def test_the_signal_is_not_the_kernels_which_comes_once_for_each_thread(tmp_path: Path) -> None:
@@ -39,6 +47,13 @@ def test_the_signal_is_not_the_kernels_which_comes_once_for_each_thread(tmp_path
     with subprocess.Popen([sys.executable, "-c", PARENT, PROGRAM, heard], stdin=subprocess.PIPE) as parent:
         assert parent.wait() == -signal.SIGKILL
         assert wait_until("the signal", look, deadline=Deadline.after(60)) == "a guard\n"
+
+
+def test_a_program_that_outlasts_its_grace_is_killed_with_its_group() -> None:
+    with subprocess.Popen([sys.executable, "-c", STUBBORN], stdout=subprocess.PIPE) as parent:
+        # The output ends only once every process that has inherited it has exited.
+        assert parent.communicate(timeout=60)[0] == b""
+    assert parent.returncode == -signal.SIGKILL
 
 
 def test_a_program_gets_no_signal_at_the_end_of_the_block() -> None:

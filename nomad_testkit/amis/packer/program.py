@@ -269,16 +269,18 @@ def build(
     made: Made | None = None,
     region: str | None = None,
     meanwhile: Callable[[], None] = lambda: None,
+    grace: int | None = None,
 ) -> str:
     """Build the only AMI of a template, and return its id; copies outside `region` do not count. Raises PackerError.
 
     At the deadline, or if this process is interrupted, Packer is interrupted too, and cleans up. `made` is filled even
-    if the build fails. `meanwhile` is called again and again, and its time does not count.
+    if the build fails. `meanwhile` is called again and again, and its time does not count. If this process is killed,
+    Packer has `grace` seconds for its clean-up; by default there is no limit.
     """
     argument = template.argument(binary.version)
     with _with_suffixes(template) as given:
         command = ["build", "-color=false", *given.options(), str(argument)]
-        done = _run(binary.path, command, environment, deadline, progress, template.secrets, made, meanwhile)
+        done = _run(binary.path, command, environment, deadline, progress, template.secrets, made, meanwhile, grace)
     _refuse(done, f"Packer could not build {template.path}")
     images = [ami for ami, where in done.made.images.items() if region in (None, where)]
     if done.made.images and not images:
@@ -374,6 +376,7 @@ def _run(
     secrets: KnownSecrets | None = None,
     made: Made | None = None,
     meanwhile: Callable[[], None] = lambda: None,
+    grace: int | None = None,
 ) -> _Said:
     """Run Packer until it ends; interrupt it at the deadline, and if this process is interrupted."""
     said = _Said(secrets or KnownSecrets(), made or Made())
@@ -389,7 +392,7 @@ def _run(
             start_new_session=True,  # so that Ctrl-C reaches it once, from here
         )
     # If this process is killed, Packer still cleans up. Its outer process passes on only SIGTERM.
-    with terminated_if_orphaned(process.pid), _ending(process) as lines:
+    with terminated_if_orphaned(process.pid, grace), _ending(process) as lines:
         is_late, left = False, deadline.remaining()
         while True:
             meanwhile()
