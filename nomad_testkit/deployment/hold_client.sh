@@ -3,18 +3,18 @@
 
 exec >/dev/null 2>&1  # nobody reads them, and a write would end this script
 
-listens=':1227 0*:0000 0A '
-is_connected=':1227 01 '
-
-has_socket() { grep -qs "$@" /proc/net/tcp /proc/net/tcp6; }
 resume() { kill -CONT $(pidof nomad); }
+
+# Those that listen on the port, in the state 0A, and those that are connected to it.
+sockets() { grep -hos -e ':1227 0*:0000 0A ' -e ':1227 01 ' /proc/net/tcp /proc/net/tcp6; }
 
 {
   until pids=$(pidof nomad); do sleep 0.1; done
   # A client registers within 0.3 s of its first contact.
-  until has_socket -e "$listens" -e "$is_connected"; do sleep 0.01; done
+  until found=$(sockets); [ -n "$found" ]; do sleep 0.01; done
+  case $found in *0A*) exit;; esac
   kill -STOP $pids
-  has_socket -e "$listens" || sleep "$seconds"
+  sleep "$seconds"
   resume
 } </dev/null &
 watcher=$!

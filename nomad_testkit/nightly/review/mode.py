@@ -112,8 +112,8 @@ class ReviewMode(Mode):
     def validates(self, example: ExampleRun) -> bool:
         """Not if the deployment comes next, and does that."""
         review = self._review
-        has_same_template = review.change.has_same_suites and TEMPLATE not in review.change.parts
-        return not (review.is_judged_again or (review.version and has_same_template))
+        is_only_terraform_or_jobs = review.change.has_same_suites and TEMPLATE not in review.change.parts
+        return not (review.is_judged_again or (review.version and is_only_terraform_or_jobs))
 
     def reusable_amis(self) -> Mapping[str, str]:
         """Build only if the template's inputs are new."""
