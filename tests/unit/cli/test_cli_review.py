@@ -303,6 +303,8 @@ def test_the_review_after_accept_needs_no_session(sessions):
 def test_any_other_review_after_a_red_one_runs(nights, sessions, why):
     if why == "a watch":
         sessions.more = [TestRecord("c::w", "passed", subject="test_compare::w", properties=((STOPPED_WATCHING, ""),))]
+    if why == "another base":  # with an AMI of its own, the branch is the same as before
+        save({"packer/a.pkr.hcl": "# new"})
     options = ["--suite", "compare"] if why == "a missing test" else []
     review({"infra/outage" if why == "a rollout" else "infra/defect": "slow"}, *options, exits=1)
     if why != "nothing is accepted":
@@ -340,6 +342,7 @@ def with_suites(sessions, files=None):
         ({}, {**EDITED_JOB, "packer/a.pkr.hcl": "# new"}, []),
         ({}, {**EDITED_JOB, "pytest.ini": f"{JOB['pytest.ini']}nomad_timeout = 9"}, []),
         ({"conftest.py": 'JOB = "a.nomad"'}, EDITED_JOB, []),
+        ({"pytest.ini": f"{JOB['pytest.ini']}nomad_setup = setup", "setup/a.tf": ""}, {"setup/a.tf": "# new"}, []),
     ],
 )
 def test_a_suite_with_the_same_inputs_has_the_bases_result(sessions, of_base, files, spared):
