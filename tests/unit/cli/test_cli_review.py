@@ -364,7 +364,9 @@ def test_a_review_with_the_bases_results_is_the_next_ones_base(sessions):
     with_suites(sessions)
     commit_all(Path(), then_branch="one")
     on_main(EDITED_JOB)
-    assert "the base's result: ami, basics, whose inputs are the same" in screen().splitlines()
+    lines = screen().splitlines()
+    assert "the base's result: ami, basics, whose inputs are the same" in lines
+    assert "audit: 1 known warning" in lines
     commit_all(Path(), then_branch="two")
     sessions.deployed.clear()
     review({"packer/a.pkr.hcl": "# new"}, "--base", "one")  # the AMI's warning is not new
