@@ -6,13 +6,14 @@ import inspect
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.audit.on_disk import OnDisk
-from nomad_testkit.audit.rule import NotChecked, Text
+from nomad_testkit.audit.rule import Keyed, NotChecked, Text
 from nomad_testkit.cluster.missing_rules import (
     Party,
     dropped_by,
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Json = Mapping[str, Any]
-Found = Iterator[tuple[Sequence["HostFacts"], Text]]
+Found = Iterator[tuple[Sequence["HostFacts"], Text | Keyed]]
 """What the rule of a cluster yields."""
 
 _REQUIRED: Any = object()
@@ -177,6 +178,8 @@ class HostFacts:
     sections: Mapping[str, str] | NotChecked = field(default_factory=dict, repr=False)
     clock_offset: float = 0.0
     """By how many seconds its clock differs at least from this machine's."""
+    observed_at: datetime = field(default_factory=lambda: datetime.now(UTC), repr=False)
+    """When the audit began, by this machine's clock."""
 
     @property
     def group(self) -> str:
@@ -340,21 +343,21 @@ def each(items: Iterable[T], judge: Callable[[T], Iterable[Any]]) -> Iterator[An
         raise missed
 
 
-def per_agent(judge: Callable[[AgentFacts], Iterable[Text]]) -> Callable[[HostFacts], Iterator[Text]]:
+def per_agent(judge: Callable[[AgentFacts], Iterable[Text | Keyed]]) -> Callable[[HostFacts], Iterator[Text | Keyed]]:
     """Turn the judge of one agent into that of a host."""
 
     @wraps(judge)
-    def of_host(host: HostFacts) -> Iterator[Text]:
+    def of_host(host: HostFacts) -> Iterator[Text | Keyed]:
         return each(host.agents.values(), judge)
 
     return of_host
 
 
-def per_client(judge: Callable[[AgentFacts], Iterable[Text]]) -> Callable[[HostFacts], Iterator[Text]]:
+def per_client(judge: Callable[[AgentFacts], Iterable[Text | Keyed]]) -> Callable[[HostFacts], Iterator[Text | Keyed]]:
     """Turn the judge of a Nomad client into that of a host."""
 
     @wraps(judge)
-    def of_host(host: HostFacts) -> Iterator[Text]:
+    def of_host(host: HostFacts) -> Iterator[Text | Keyed]:
         return each([agent for agent in host.agents.values() if agent.name == "nomad" and agent.is_client], judge)
 
     return of_host

@@ -39,6 +39,15 @@ class Suspicion:
 Text = str | Suspicion
 
 
+@dataclass(frozen=True, slots=True)
+class Keyed:
+    """What a new bundled rule yields. Acceptances and baselines store only its key, so its text may be reworded."""
+
+    key: str
+    """What is wrong, with its value, such as ``nomad: KillMode=mixed``."""
+    text: Text
+
+
 def unless(doubt: str, found: str) -> Text:
     """Return a text as proven, or as a suspicion if something is not confirmed.
 

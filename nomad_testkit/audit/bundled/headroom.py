@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from fnmatch import fnmatchcase
 from functools import partial
 
@@ -117,14 +117,14 @@ def certificate_expires(agent: AgentFacts) -> Iterator[Text]:
     served = {port: x509.load_der_x509_certificate(der) for port, der in agent.served.items() if isinstance(der, bytes)}
     for path, certificates in files.items():
         # In a large bundle of authorities, most are none of the cluster's.
-        for one in (one for one in certificates if len(certificates) <= 5 and _left(one) < SOON):
+        for one in (one for one in certificates if len(certificates) <= 5 and _left(agent, one) < SOON):
             is_used = any(one == leaf or (one.subject == leaf.issuer != leaf.subject) for leaf in served.values())
             found = f"{agent.name}'s certificate {path} expires on {one.not_valid_after_utc:%Y-%m-%d}"
             yield from _unless_renewed(agent, one, found, "" if is_used else "that it is in use; no port presents it")
     # Consul renews the certificate that its servers have issued.
     by_servers = agent.setting("AutoEncryptTLS", False) or agent.setting("AutoConfig.Enabled", False)
     for port, one in served.items():
-        is_due = _left(one) < (_lifetime(one) / 20 if by_servers else SOON)
+        is_due = _left(agent, one) < (_lifetime(one) / 20 if by_servers else SOON)
         if is_due and not any(one in certificates for certificates in files.values()):
             found = (
                 f"{agent.name} serves a certificate on port {port} that expires on {one.not_valid_after_utc:%Y-%m-%d}"
@@ -140,11 +140,12 @@ def _newest(text: str) -> list[x509.Certificate]:
     for pem in _PEM.findall(text):
         with suppress(ValueError):
             certificates.append(x509.load_pem_x509_certificate(pem.encode()))
-    return list({one.subject: one for one in sorted(certificates, key=_left)}.values())
+    certificates.sort(key=lambda one: one.not_valid_after_utc)
+    return list({one.subject: one for one in certificates}.values())
 
 
-def _left(certificate: x509.Certificate) -> timedelta:
-    return certificate.not_valid_after_utc - datetime.now(UTC)
+def _left(agent: AgentFacts, certificate: x509.Certificate) -> timedelta:
+    return certificate.not_valid_after_utc - agent.host.observed_at
 
 
 def _lifetime(certificate: x509.Certificate) -> timedelta:
@@ -152,7 +153,7 @@ def _lifetime(certificate: x509.Certificate) -> timedelta:
 
 
 def _unless_renewed(agent: AgentFacts, certificate: x509.Certificate, found: str, doubt: str) -> Iterator[Text]:
-    if _left(certificate) > _lifetime(certificate) / 20:  # or else its renewal is overdue
+    if _left(agent, certificate) > _lifetime(certificate) / 20:  # or else its renewal is overdue
         has_renewer = agent.host.section("renewer") or agent.section("renewed")
         if has_renewer and _lifetime(certificate) <= SOON:
             return
@@ -170,7 +171,7 @@ def token_expires(cluster: ClusterFacts) -> Found:
             name = token.get("Name") or token.get("Description") or token["AccessorID"][:8]
             if not token.get("ExpirationTime") or token.get("AuthMethod") or name.startswith(("OIDC-", "JWT-")):
                 continue
-            if (end := datetime.fromisoformat(token["ExpirationTime"])) < datetime.now(UTC) + SOON:
+            if (end := datetime.fromisoformat(token["ExpirationTime"])) < cluster.hosts[0].observed_at + SOON:
                 yield cluster.with_role(f"{agent}_servers"), f"the {agent} token {name!r} expires on {end:%Y-%m-%d}"
 
     return each(cluster.agents, judge)
