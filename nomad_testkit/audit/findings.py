@@ -23,10 +23,14 @@ class Finding:
     found: str
     """The observed value; it contains no secret."""
     remedy: str
+    key: str = field(default="", repr=False)
+    """What acceptances and baselines store of it in place of `found`, if its rule gives that."""
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types."""
-        return {**asdict(self), "hosts": list(self.hosts)}
+        described = {**asdict(self), "hosts": list(self.hosts)}
+        del described["key"]
+        return described
 
 
 @dataclass(frozen=True, slots=True)

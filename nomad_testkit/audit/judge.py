@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from nomad_testkit.audit.facts import ClusterFacts, Found, HostFacts
 from nomad_testkit.audit.findings import Finding, Report, Severity
-from nomad_testkit.audit.rule import NotChecked, Rule, Suspicion, Text
+from nomad_testkit.audit.rule import Keyed, NotChecked, Rule, Suspicion, Text
 from nomad_testkit.redaction import redact
 
 _MEASURE = re.compile(r"(?<![\w./=-])-?\d[\d.:-]*(?![\w/])|\b(tcp|udp)\b")
@@ -21,13 +21,14 @@ def judge(cluster: ClusterFacts, rules: Sequence[Rule]) -> Report:
     """Judge the facts by each rule. One that raises anything but NotChecked is an error, and is not checked."""
     findings, not_checked, passed = [], {}, []
     for rule in rules:
-        causes: dict[tuple[Severity, str], tuple[dict[str, None], dict[str, None]]] = {}
+        causes: dict[tuple[Severity, str, str], tuple[dict[str, None], dict[str, None]]] = {}
         crash = ""
         for look in _looks(cluster, rule):
             try:
-                for hosts, text in look:
+                for hosts, said in look:
+                    key, text = (redact(said.key), said.text) if isinstance(said, Keyed) else ("", said)
                     severity = "warning" if isinstance(text, Suspicion) else rule.severity
-                    names, texts = causes.setdefault((severity, _MEASURE.sub("", str(text))), ({}, {}))
+                    names, texts = causes.setdefault((severity, key, _MEASURE.sub("", str(text))), ({}, {}))
                     names.update(dict.fromkeys(host.name for host in hosts))
                     texts[redact(str(text))] = None
             except NotChecked as why:
@@ -37,9 +38,9 @@ def judge(cluster: ClusterFacts, rules: Sequence[Rule]) -> Report:
         if crash:
             not_checked[rule.id] = crash  # a waiver of the rule must not hide it
             findings.append(Finding(rule.id, "error", (), crash, "Correct the rule."))
-        for (severity, _), (names, texts) in causes.items():
+        for (severity, key, _), (names, texts) in causes.items():
             found = "; ".join([*texts][:_VARIANTS]) + ("; ..." if len(texts) > _VARIANTS else "")
-            findings.append(Finding(rule.id, severity, tuple(sorted(names, key=_natural)), found, rule.remedy))
+            findings.append(Finding(rule.id, severity, tuple(sorted(names, key=_natural)), found, rule.remedy, key))
         if not causes and rule.id not in not_checked:
             passed.append(rule.id)
     return Report(tuple(sorted(findings, key=lambda finding: finding.severity)), not_checked, tuple(passed))
@@ -60,7 +61,7 @@ def _on_cluster(rule: Rule, cluster: ClusterFacts) -> Found:
 
 def _on_host(rule: Rule, host: HostFacts) -> Found:
     texts = rule.judge(host) or ()
-    yield from (([host], text) for text in ([texts] if isinstance(texts, Text) else texts))
+    yield from (([host], text) for text in ([texts] if isinstance(texts, Text | Keyed) else texts))
 
 
 def _place(rule: Rule, error: Exception) -> str:

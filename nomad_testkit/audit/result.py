@@ -24,6 +24,8 @@ class Entry:
     hosts: tuple[str, ...]
     found: str
     remedy: str = ""
+    key: str = ""
+    """That of its finding."""
 
     def __str__(self) -> str:
         return f"{self.rule}{' on ' if self.hosts else ''}{', '.join(self.hosts)}: {self.found}"
@@ -34,7 +36,9 @@ class Entry:
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types."""
-        return {**asdict(self), "hosts": list(self.hosts)}
+        described = {**asdict(self), "hosts": list(self.hosts)}
+        del described["key"]
+        return described
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +60,7 @@ class Result:
 
     def entries(self) -> list[Entry]:
         """List everything but the rules that passed, the most urgent first, each text in one line."""
-        entries = [Entry(one.severity, one.rule, one.hosts, one.found, one.remedy) for one in self.findings]
+        entries = [Entry(one.severity, one.rule, one.hosts, one.found, one.remedy, one.key) for one in self.findings]
         for waiver in self.expired:
             found = f"the waiver expired on {waiver.until} and no longer applies ({waiver.reason})"
             entries.append(Entry("expired waiver", waiver.rule, waiver.hosts, found, "Remove or extend the waiver."))
@@ -65,7 +69,8 @@ class Result:
             entries.append(Entry("unused waiver", waiver.rule, waiver.hosts, found, "Remove or correct the waiver."))
         for one, waiver in self.waived:
             until = f" until {waiver.until}" if waiver.until else ""
-            entries.append(Entry("waived", one.rule, one.hosts, f"{one.found} (waived{until}: {waiver.reason})"))
+            found = f"{one.found} (waived{until}: {waiver.reason})"
+            entries.append(Entry("waived", one.rule, one.hosts, found, key=one.key))
         entries += [Entry("not checked", rule, (), why) for rule, why in self.not_checked.items()]
         return [replace(entry, found=_line(entry.found), remedy=_line(entry.remedy)) for entry in entries]
 

@@ -154,7 +154,9 @@ class Observer:
         def probe() -> Ok[None] | Pending:
             self._on_each_host(self._read_metrics)
             is_done = wanted and all(len(self._intervals[agent]) >= count for agent, count in wanted.items())
-            return Ok(None) if is_done else Pending("an agent has not published them")
+            if is_done:
+                return Ok(None)
+            return Pending("an agent has not published them")
 
         with suppress(WaitTimeout):  # with a longer interval, no name counts as regular
             wait_until("the next metrics", probe, deadline=deadline if wanted else deadline.child(10), interval=1.0)
@@ -207,10 +209,10 @@ class Observer:
             known |= findings.not_checked(rule)
         # A waived finding is never new, and is not new either once its waiver has gone.
         for waived, _ in result.waived:
-            known[findings.key_of(waived.rule, general(waived.found))] = AT_TIMES
+            known[findings.key_of(waived.rule, general(findings.stored(waived)))] = AT_TIMES
         for one in result.findings:
             if host.name in one.hosts or not one.hosts:
-                fact = findings.facts_of([(one.rule, general(one.found))])
+                fact = findings.facts_of([(one.rule, general(findings.stored(one)))])
                 known |= fact
                 facts.details[FINDINGS, next(iter(fact))] = f"{one.found}; remedy: {one.remedy}"
         facts.sections[FINDINGS] = known

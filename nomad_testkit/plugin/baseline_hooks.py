@@ -118,8 +118,9 @@ def is_known(config: pytest.Config, entry: Entry) -> bool:
     if entry.status != "warning" or (record := baseline_of(config)) is None:
         return False
     from nomad_testkit.baseline.comparison import has_finding
+    from nomad_testkit.baseline.sources.findings import stored
 
-    return has_finding(record, entry.rule, entry.found)
+    return has_finding(record, entry.rule, stored(entry))
 
 
 def tell(item: pytest.Item, heading: str, lines: Iterable[str]) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
-from nomad_testkit.audit import rules
+from nomad_testkit.audit import Finding, rules
 from nomad_testkit.audit.result import Entry
 from nomad_testkit.baseline.record import AT_TIMES, Value
 from nomad_testkit.baseline.wording import general
@@ -16,6 +16,11 @@ _VARYING = re.compile(r"(?<![\w.-])(v?\d[\d.:+-]*[a-z]{0,3}|i-[0-9a-f]+|[a-z_]+-
 """A number, version, date or duration, or the name of a host."""
 _OF_PORTS = re.compile(r"\b(ports?|tcp|udp)\b")
 _FILLERS = {"and", "is", "are", "has", "have", "#", "..."}
+
+
+def stored(finding: Finding | Entry) -> str:
+    """Return the text from which a finding's facts and values are made."""
+    return finding.key or finding.found
 
 
 def key_of(rule: str, found: str) -> str:
@@ -59,8 +64,9 @@ def finding_item(key: str, measure: Value) -> str:
 
 def finding_result(entry: Entry, outcome: Outcome) -> Result:
     """Return a finding as a result. The comparison gives the same finding the same id."""
-    ((key, measure),) = facts_of([(entry.rule, entry.found)]).items()
-    items, old = (finding_item(key, measure),), (finding_value(key),)
+    ((key, measure),) = facts_of([(entry.rule, stored(entry))]).items()
+    items = (finding_item(key, measure),)
+    old = () if entry.key else (finding_value(key),)
     return Result(FINDING, entry.rule, outcome, str(entry), entry.remedy, items, hosts=entry.hosts, sentences=old)
 
 

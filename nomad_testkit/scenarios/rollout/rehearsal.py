@@ -18,7 +18,7 @@ from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.baseline.difference import lines, require_no_loss
 from nomad_testkit.baseline.observer import LOSS_SECONDS, Observer
 from nomad_testkit.baseline.record import Record
-from nomad_testkit.baseline.sources.findings import facts_of, finding_result, is_new
+from nomad_testkit.baseline.sources.findings import facts_of, finding_result, is_new, stored
 from nomad_testkit.checks import Answer, Check, ClusterView, NodeGone, NoFailedMembers, Verdict, ask_every
 from nomad_testkit.checks.probe_tasks import drivers_of
 from nomad_testkit.checks.retries import once_started
@@ -195,7 +195,9 @@ class NoStaleServices(Check[tuple[Answer[list[str]], ...]]):
 
     def judge(self, observed: tuple[Answer[list[str]], ...]) -> Verdict:
         stale = [service for answer in observed for service in answer.value]
-        return Pending(f"Nomad still lists {', '.join(stale)}") if stale else Ok("none is listed")
+        if stale:
+            return Pending(f"Nomad still lists {', '.join(stale)}")
+        return Ok("none is listed")
 
 
 def new_findings(before: Iterable[Finding], after: Iterable[Finding]) -> list[Finding]:
@@ -205,8 +207,8 @@ def new_findings(before: Iterable[Finding], after: Iterable[Finding]) -> list[Fi
     >>> [len(new_findings([old], [one])) for one in (old, new)]
     [0, 1]
     """
-    known = facts_of((one.rule, one.found) for one in before)
-    return [one for one in after if is_new(one.rule, one.found, known)]
+    known = facts_of((one.rule, stored(one)) for one in before)
+    return [one for one in after if is_new(one.rule, stored(one), known)]
 
 
 @dataclass(frozen=True)
@@ -323,7 +325,9 @@ class Baseline:
 
         def probe() -> Ok[list[Result]] | Pending:
             final, found = deadline.passed, self._findings(waivers, accepted)
-            return Pending(found[0].cause) if found and not final else Ok(found)
+            if found and not final:
+                return Pending(found[0].cause)
+            return Ok(found)
 
         return wait_until("the audit", probe, deadline=deadline, interval=2.0, longest=15.0)
 
