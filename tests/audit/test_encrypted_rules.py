@@ -1,7 +1,7 @@
 """The defects that need ACLs and keys, and the look-alikes of those with which the cluster of test_rules.py starts."""
 
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import replace
 from typing import Any
@@ -11,13 +11,14 @@ from audit_rows import ENCRYPTED, ENCRYPTED_LOOK_ALIKES, Defect, plant
 from eventually import eventually
 
 from nomad_testkit import Cluster, Example, Settings, deployed
-from nomad_testkit.audit import Report, audit
+from nomad_testkit.audit import Report
 from nomad_testkit.audit.tokenless import ANONYMOUS_ID
 from nomad_testkit.errors import AgentApiError
 
 pytestmark = pytest.mark.extensive
 
 WITHIN = 180.0
+Audit = Callable[[str, Cluster], Report]
 CONSUL = """
 export CONSUL_HTTP_ADDR=https://127.0.0.1:8501 CONSUL_CACERT=/opt/consul/tls/ca/ca.pem
 export CONSUL_HTTP_TOKEN_FILE=/etc/nomad-testkit/consul-management.token
@@ -29,11 +30,6 @@ namespace "default" {
 }
 namespace "other" { capabilities = ["deny", "submit-job"] }
 """
-
-
-@pytest.fixture(scope="session")
-def allowed() -> None:
-    """Some rules read more than the policy of a run allows."""
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +55,7 @@ def await_agent(cluster: Cluster, agent: Any) -> None:
 
 
 @pytest.fixture(scope="module")
-def before(cluster: Cluster) -> Report:
+def before(cluster: Cluster, audit: Audit) -> Report:
     cluster.nomad.raw.acl.create_policy("anonymous", {"Name": "anonymous", "Rules": READING})
     cluster.nomad.raw.acl.create_token({"Name": "lasting", "Type": "management"})
     plant(
@@ -67,11 +63,11 @@ def before(cluster: Cluster) -> Report:
     )
     plant(cluster.clients[0], "shift_version -1; restart nomad")
     await_agent(cluster, "nomad")
-    return audit(cluster)
+    return audit("encrypted-look-alikes", cluster)
 
 
 @pytest.fixture(scope="module")
-def after(cluster: Cluster, before: Report) -> Report:
+def after(cluster: Cluster, before: Report, audit: Audit) -> Report:
     hosts = {cluster.names[host.instance_id]: host for host in cluster.hosts}
     cluster.nomad.raw.acl.create_policy(
         "anonymous", {"Name": "anonymous", "Rules": 'namespace "default" { policy = "write" }'}
@@ -99,7 +95,7 @@ def after(cluster: Cluster, before: Report) -> Report:
     """
     plant(hosts["clients-0"], short)
     await_agent(cluster, "consul")
-    return audit(cluster)
+    return audit("encrypted-defects", cluster)
 
 
 @pytest.mark.parametrize("rule", ENCRYPTED_LOOK_ALIKES)

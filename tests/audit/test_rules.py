@@ -12,11 +12,11 @@ from functools import partial
 from typing import Any
 
 import pytest
-from audit_rows import FROM_THE_START, LEAVING, LOOK_ALIKES, PLANTED, SCRIPTS, SERVERS, Defect, plant
+from audit_rows import FROM_THE_START, LEAVING, LOOK_ALIKES, PLANTED, SCRIPTS, SERVERS, Defect, plant, require_silent
 from eventually import eventually
 
 from nomad_testkit import Cluster, Deadline, Example, Host, Settings, deployed, wait_until
-from nomad_testkit.audit import HostFacts, Report, audit, rules
+from nomad_testkit.audit import HostFacts, Report
 from nomad_testkit.audit.facts import Cloud
 from nomad_testkit.audit.observe import AUTOPILOT
 from nomad_testkit.checks import Leader, Ok, Pending
@@ -25,11 +25,7 @@ from nomad_testkit.targets import as_target
 
 TOKEN = "5c1a7e0d-93b2-4f68-a1d4-7be02c9f3a56"
 WITHIN = 180.0
-
-
-@pytest.fixture(scope="session")
-def allowed() -> None:
-    """Some rules read more than the policy of a run allows."""
+Audit = Callable[[str, Cluster], Report]
 
 
 @pytest.fixture(scope="module")
@@ -70,7 +66,8 @@ def set_eligibility(cluster: Cluster, host: Host, value: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def before(cluster: Cluster, hosts: dict[str, Host]) -> Report:
+def before(cluster: Cluster, hosts: dict[str, Host], audit: Audit) -> Report:
+    audit("sound", cluster)
     plant_all(cluster, hosts, "look_alikes")
     await_agents(cluster, hosts, {"clients-3": lambda node: node["HostNetworks"]})
     for value in ("ineligible", "eligible"):
@@ -90,11 +87,11 @@ def before(cluster: Cluster, hosts: dict[str, Host]) -> Report:
             else {"HttpTokens": "required"}
         )
         ec2.modify_instance_metadata_options(InstanceId=host.instance_id, **options)
-    return audit(cluster)
+    return audit("look-alikes", cluster)
 
 
 @pytest.fixture(scope="module")
-def after(cluster: Cluster, hosts: dict[str, Host], before: Report) -> Report:
+def after(cluster: Cluster, hosts: dict[str, Host], before: Report, audit: Audit) -> Report:
     ec2, autoscaling = (as_target(cluster.target).client(name) for name in ("ec2", "autoscaling"))
     ec2.modify_instance_metadata_options(InstanceId=hosts["servers-0"].instance_id, HttpEndpoint="enabled")
     plant_all(cluster, hosts, "defects")
@@ -117,7 +114,7 @@ def after(cluster: Cluster, hosts: dict[str, Host], before: Report) -> Report:
     world = {"IpProtocol": "tcp", "FromPort": 4646, "ToPort": 4647, "CidrIp": "0.0.0.0/0"}
     ec2.authorize_security_group_ingress(GroupId=outputs["security_group_id_servers"], **world)
     ec2.deregister_image(ImageId=hosts["servers-0"].instance.image_id)
-    return audit(cluster)
+    return audit("defects", cluster)
 
 
 def await_agents(
@@ -141,9 +138,7 @@ def await_agents(
 
 @pytest.mark.parametrize("rule", LOOK_ALIKES)
 def test_a_look_alike_is_no_finding(rule: str, before: Report) -> None:
-    accused = {host for one in before.findings if one.rule == rule for host in one.hosts}
-    defective = {host for one in FROM_THE_START if one.rule == rule for host in one.hosts.split()}
-    assert (accused, before.not_checked.get(rule)) == (defective, None), (LOOK_ALIKES[rule], before.findings)
+    require_silent(rule, before)
 
 
 def test_every_rule_looks_at_a_sound_cluster(before: Report) -> None:
@@ -184,11 +179,10 @@ def test_a_rule_that_cannot_ask_an_agent_does_not_pass(after: Report) -> None:
 
 @pytest.mark.extensive
 @pytest.mark.usefixtures("after")
-def test_servers_that_leave_make_the_voters_even_and_then_single(cluster: Cluster) -> None:
-    chosen = [rule for rule in rules() if rule.id in ("even-voters", "single-server")]
+def test_servers_that_leave_make_the_voters_even_and_then_single(cluster: Cluster, audit: Audit) -> None:
     for host in cluster.hosts:  # or each audit would wait for its probes
         host.run("nft flush ruleset", sudo=True)
-    for host, defect, voters in zip(cluster.servers[:0:-1], LEAVING, (2, 1), strict=True):
+    for host, name, voters in zip(cluster.servers[:0:-1], ("two-voters", "one-voter"), (2, 1), strict=True):
         host.run("consul leave", timeout=WITHIN)
 
         def look(voters: int = voters) -> Ok[None] | Pending:
@@ -199,4 +193,4 @@ def test_servers_that_leave_make_the_voters_even_and_then_single(cluster: Cluste
             return Ok(None) if len(peers) == voters else Pending(str(peers))
 
         wait_until("the smaller peer set", look, deadline=Deadline.after(WITHIN))
-        defect.require(audit(cluster, chosen))
+        LEAVING[name].require(audit(name, cluster))

@@ -5,13 +5,18 @@ from pathlib import Path
 from typing import NamedTuple
 
 from nomad_testkit import Host
-from nomad_testkit.audit import Report
+from nomad_testkit.audit import Finding, Report
 
 SCRIPTS = Path(__file__).parents[1] / "audit"
 SERVERS = "servers-0 servers-1 servers-2"
 CLIENTS = "clients-0 clients-1 clients-2 clients-3 clients-4"
 ALL = f"{CLIENTS} {SERVERS}"
 ERROR, WARNING, SUSPICION = "error", "warning", "suspicion"
+
+
+def verdict_of(finding: Finding) -> str:
+    """Return the severity of a finding, or that it is only a suspicion."""
+    return SUSPICION if finding.severity == WARNING and "(not confirmed: " in finding.found else finding.severity
 
 
 class Defect(NamedTuple):
@@ -27,15 +32,15 @@ class Defect(NamedTuple):
 
     def require(self, report: Report) -> None:
         found = [one for one in report.findings if one.rule == self.rule]
-        seen = [
-            (
-                SUSPICION if one.severity == WARNING and "(not confirmed: " in one.found else one.severity,
-                " ".join(one.hosts),
-            )
-            for one in found
-            if re.search(self.pattern, one.found)
-        ]
+        seen = [(verdict_of(one), " ".join(one.hosts)) for one in found if re.search(self.pattern, one.found)]
         assert seen == [(self.verdict, self.hosts)], (found, report.not_checked.get(self.rule))
+
+
+def require_silent(rule: str, report: Report) -> None:
+    """Require that a rule has looked at the look-alikes of test_rules.py, and accuses only its defective hosts."""
+    accused = {host for one in report.findings if one.rule == rule for host in one.hosts}
+    defective = {host for one in FROM_THE_START if one.rule == rule for host in one.hosts.split()}
+    assert (accused, report.not_checked.get(rule)) == (defective, None), (LOOK_ALIKES[rule], report.findings)
 
 
 def plant(host: Host, script: str) -> None:
@@ -123,10 +128,10 @@ PLANTED = [
     Defect("config-writable", ERROR, "clients-0", "/opt/nomad/config/typo.hcl"),
     Defect("imdsv1", WARNING, "servers-0", "HttpTokens is optional"),
 ]
-LEAVING = [
-    Defect("even-voters", ERROR, SERVERS, "consul has 2 voters"),
-    Defect("single-server", WARNING, SERVERS, "consul has 1 voter"),
-]
+LEAVING = {
+    "two-voters": Defect("even-voters", ERROR, SERVERS, "consul has 2 voters"),
+    "one-voter": Defect("single-server", WARNING, SERVERS, "consul has 1 voter"),
+}
 ENCRYPTED = [
     Defect(
         "anonymous-may-write", ERROR, SERVERS, "nomad's policy anonymous grants submit-job in the namespace default"

@@ -1,10 +1,9 @@
-"""The variants of defects that tests/audit does not plant, and sound configurations that resemble them."""
+"""How rules are registered and applied, and what they read. tests/support/detectors has the cases of each rule."""
 # mypy: allow-untyped-defs, allow-untyped-calls
 
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-import audit_rows
 import pytest
 
 from nomad_testkit.agents.agent import Agent
@@ -13,16 +12,15 @@ from nomad_testkit.audit.connections import connections
 from nomad_testkit.audit.facts import Cloud
 from nomad_testkit.audit.firewall import blocking_rule
 from nomad_testkit.audit.judge import judge
-from nomad_testkit.audit.rule import Suspicion
+from nomad_testkit.audit.result import apply_waivers
+from nomad_testkit.audit.rule import Keyed, Suspicion
+from nomad_testkit.baseline.sources.findings import finding_result
 from nomad_testkit.errors import UsageError
 from nomad_testkit.modules.ports import Port
+from nomad_testkit.scenarios.rollout.rehearsal import new_findings
 from nomad_testkit.ssh import CommandResult
 
-UNIT = "Id=agent.service\nLoadState=loaded\n"
-EMBEDDED = {"container": "systemd-nspawn"}
-APT = 'APT::Periodic::Unattended-Upgrade "1";\nUnattended-Upgrade::Origins-Pattern:: "origin=Debian";\n'
 DENYING = "table inet f {\nchain in {\ntype filter hook input priority 0; policy drop;\n"
-TIMER = {"unit-files": "apt-daily-upgrade.timer enabled enabled"}
 
 
 def host(name="clients-0", agent="nomad", role="nomad_clients", sections=None, config=None, zone="a"):
@@ -37,57 +35,6 @@ def host(name="clients-0", agent="nomad", role="nomad_clients", sections=None, c
 
 def report(rule_id, *hosts):
     return judge(ClusterFacts(hosts, Cloud(client=str)), [one for one in rules() if one.id == rule_id])
-
-
-@pytest.mark.parametrize(
-    ("rule_id", "sections", "found"),
-    [
-        ("data-not-durable", {"nomad.data": "/tmp/nomad\n/ ext4 /dev/xvda\nat-boot"}, "temporary directory"),
-        ("data-not-durable", {"nomad.data": "/data/nomad\n/data xfs /dev/xvdf"}, "neither /etc/fstab"),
-        ("data-not-durable", {"nomad.data": "/data/nomad\n/data xfs /dev/xvdf\nat-boot"}, None),
-        ("data-not-durable", {"nomad.data": "/volumes/sdf/nomad\n/volumes/sdf tmpfs vol-1", **EMBEDDED}, None),
-        ("data-not-durable", {"nomad.data": "/data\n/data tmpfs vol-1\nat-boot", **EMBEDDED}, None),
-        ("data-not-durable", {"nomad.paths": "/run/nomad.hcl"}, "/run/nomad.hcl"),
-        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=enabled-runtime"}, "enabled-runtime"),
-        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=static", "nomad.boot": "graph"}, None),
-        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=enabled"}, "no unit of the boot wants it"),
-        ("unit-not-enabled", {"nomad.unit": UNIT, "nomad.boot": "/etc/rc.local"}, "not confirmed: that /etc/rc.local"),
-        ("unit-not-enabled", {"nomad.unit": UNIT + "UnitFileState=masked", "nomad.boot": "graph"}, "is masked"),
-        ("no-restart", {"nomad.unit": UNIT + "Restart=no\nOnFailure=again.service"}, "not confirmed"),
-        ("no-restart", {"nomad.unit": UNIT + "Restart=no\nUpheldBy=stack.target"}, None),
-        ("no-restart", {"nomad.unit": UNIT + "Restart=on-abnormal"}, "Restart=on-abnormal"),
-        (
-            "no-restart",
-            {"nomad.unit": UNIT + "Restart=always\nStartLimitBurst=1\nStartLimitIntervalUSec=1h"},
-            "Burst=1",
-        ),
-        ("no-restart", {"nomad.unit": UNIT + "Restart=always\nStartLimitBurst=5"}, None),
-        ("unit-failed", {"failed": "systemd-modules-load.service loaded failed failed", **EMBEDDED}, None),
-        ("unit-failed", {"failed": "systemd-modules-load.service loaded failed failed"}, "modules-load"),
-        ("open-files-limit", {"nomad.limits": "Max open files 1024 524288\nMax open files 1048576 1048576"}, None),
-        (
-            "open-files-limit",
-            {"nomad.limits": "Max open files 4096 4096\n" * 2, "nomad.unit": UNIT + "LimitNOFILE=65536", **EMBEDDED},
-            None,
-        ),
-        ("disk-space", {"root-disk": "85% 9000000 3%"}, "/ is 85% full"),
-        ("disk-space", {"root-disk": "5% 9000000 93%"}, "93% of its inodes"),
-        ("disk-space", {"root-disk": "5% 9000000 -"}, None),
-        ("no-time-sync", {"unit-files": "chrony.service enabled enabled", "synchronized": "no"}, "NTPSynchronized=no"),
-        ("no-time-sync", {"unit-files": "chrony.service enabled enabled\nsystemd-timesyncd.service masked"}, None),
-        ("automatic-upgrades", {"upgrades": APT, **TIMER}, None),
-        (
-            "automatic-upgrades",
-            {"upgrades": APT.replace("origin=Debian", "site=apt.hashicorp.com"), **TIMER},
-            "hashicorp",
-        ),
-        ("automatic-upgrades", {"upgrades": "apply_updates = yes", "unit-files": "dnf-automatic.timer enabled"}, "dnf"),
-        ("secret-readable", {"nomad.arguments": "secret"}, "command line"),
-    ],
-)
-def test_a_host_is_judged_by_what_its_script_printed(rule_id, sections, found):
-    findings = report(rule_id, host(sections=sections)).findings
-    assert [found in finding.found for finding in findings] == ([True] if found else [])
 
 
 @pytest.mark.parametrize(
@@ -201,20 +148,24 @@ def test_a_rule_finds_that_a_binary_is_missing(stderr, warnings, recwarn):
     assert len([one for one in recwarn if "may be mistyped" in str(one.message)]) == warnings
 
 
+def test_a_finding_with_a_key_is_the_same_in_other_words():
+    def audited(key, text):
+        found = judge(ClusterFacts([host()], Cloud()), [own("mine", lambda host: Keyed(key, text))])
+        (entry,) = apply_waivers(found, (), {}).entries()
+        assert entry.found == text
+        return found.findings, finding_result(entry, "failed")
+
+    before, result = audited("swap=/swapfile", "the host swaps")
+    reworded, same = audited("swap=/swapfile", "tasks may be paged out")
+    other, _ = audited("swap=/dev/xvdb", "the host swaps")
+    assert (result.values, result.sentences) == (same.values, same.sentences) == (("swap=/swapfile",), ())
+    assert (new_findings(before, reworded), new_findings(before, other)) == ([], [*other])
+
+
 def test_a_suspicion_is_a_warning_of_its_own():
     mine = own("mine", lambda host: ["swap", Suspicion("swap", "that it is used")])
     found = [(one.severity, one.found) for one in judge(ClusterFacts([host()], Cloud()), [mine]).findings]
     assert found == [("error", "swap"), ("warning", "swap (not confirmed: that it is used)")]
-
-
-def test_every_rule_has_a_defect_and_a_look_alike_and_every_error_a_proof():
-    bundled = [one for one in rules() if one.judge.__module__.startswith("nomad_testkit.")]
-    defects = [*audit_rows.FROM_THE_START, *audit_rows.PLANTED, *audit_rows.LEAVING, *audit_rows.ENCRYPTED]
-    assert {one.rule for one in defects} == {one.id for one in bundled}
-    assert {*audit_rows.LOOK_ALIKES, *audit_rows.ENCRYPTED_LOOK_ALIKES} == {one.id for one in bundled}
-    errors = {one.id for one in bundled if one.severity == "error"}
-    assert {one.id for one in bundled if one.proof} == errors
-    assert {one.rule for one in defects if one.verdict == "error"} == errors
 
 
 @pytest.mark.parametrize(
