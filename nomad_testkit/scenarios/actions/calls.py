@@ -6,7 +6,8 @@ container and of a bridge network take different ways through that firewall.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.checks.probe_tasks import STARTS, Started, drivers_of, started
@@ -76,6 +77,51 @@ def _described(probe: Probe) -> str:
     return f"{probe.driver} task {'in a bridge network' if probe.bridge else f'on {port}'}"
 
 
+@dataclass(frozen=True, slots=True)
+class Call:
+    """One round of calls to a probe."""
+
+    address: str
+    port: int
+    caller: str = ""
+    """The host that got a response."""
+    errors: Sequence[str] = ()
+    rule: str = ""
+    """The security group rule that stops all callers."""
+    are_rules_known: bool = True
+    are_ports_opened: bool = False
+    """Whether the example has opened the ports of jobs."""
+    error_at_home: str = ""
+    """Why the probe's own host got no response."""
+    other_address: str = ""
+    """The address of its host, if the probe has one that is not the host's."""
+    rounds: int = 0
+    """How often all callers have failed since it responded to its own host."""
+
+
+def judge_call(call: Call) -> Outcome:
+    """Tell a probe that does not listen yet from one that is cut off."""
+    if call.caller:
+        return Ok(f"{call.caller} got a response from {call.address}:{call.port}")
+    seen = f"{call.address}:{call.port} does not respond to other hosts ({'; '.join(call.errors)})"
+    if call.rule and call.are_ports_opened:
+        return Broken(f"{seen}: {call.rule}")
+    if call.rule:
+        return NotLookedAt(f"a host that may reach the ports of jobs ({call.rule})")
+    if call.error_at_home:
+        return Pending(f"{seen}, nor to its own: {call.error_at_home}")
+    if call.other_address:
+        why = f"the host's address is {call.other_address}; see the client's network_interface"
+    elif call.are_rules_known:
+        why = "the security groups admit the call, so see the hosts' own firewalls"
+    else:
+        why = "see the security groups and the hosts' own firewalls"
+    seen = f"{seen}, only to its own; {why}"
+    if call.rounds >= ROUNDS:
+        return Broken(seen)
+    return Pending(seen)
+
+
 class _Calls:
     """The calls of one allocation."""
 
@@ -85,38 +131,33 @@ class _Calls:
 
     def look(self) -> Outcome:
         """Call from one host of each group until a call succeeds. Raises AgentApiError and HostError."""
-        cluster, home = self._cluster, self._home
         # `Allocation.port` has no address, and a wrong one is among the defects to find.
-        (port,) = ports_of(cluster.nomad.get(f"/v1/allocation/{self._id}"))
-        address, number = port.address, port.number
-        if not (others := callers(home, cluster.nomad_clients, cluster.hosts)):
+        (port,) = ports_of(self._cluster.nomad.get(f"/v1/allocation/{self._id}"))
+        others = callers(self._home, self._cluster.nomad_clients, self._cluster.hosts)
+        if not others:
             return NotLookedAt("a second host")
         try:
-            found = reach(home, number, others, self._rules, lambda caller: _get(caller, address, number))
+            call = self._observe(others, port.address, port.number)
         except NeedsAccess as error:
             return NotLookedAt(f"{error.needs} on the hosts")
-        if found.caller:
-            return Ok(f"{found.caller.name} got a response from {address}:{number}")
-        seen = f"{address}:{number} does not respond to other hosts ({'; '.join(found.errors)})"
-        if not found.rule:
-            return self._judge(seen, address, number)
-        if f"job_ports_{home.instance.group}" in cluster.outputs:
-            return Broken(f"{seen}: {found.rule}")
-        return NotLookedAt(f"a host that may reach the ports of jobs ({found.rule})")
+        return judge_call(call)
 
-    def _judge(self, seen: str, address: str, port: int) -> Pending | Broken:
-        """Tell a probe that does not listen yet from one that is cut off."""
-        self._rounds += self._serves
-        if not self._serves and (error := _get(self._home, address, port)):
-            return Pending(f"{seen}, nor to its own: {error}")
+    def _observe(self, others: Sequence[Host], address: str, port: int) -> Call:
+        home = self._home
+        found = reach(home, port, others, self._rules, lambda caller: _get(caller, address, port))
+        if found.caller:
+            return Call(address, port, caller=found.caller.name)
+        call = Call(address, port, errors=found.errors, rule=found.rule, are_rules_known=self._rules.known)
+        if found.rule:
+            return replace(call, are_ports_opened=f"job_ports_{home.instance.group}" in self._cluster.outputs)
+        if self._serves:
+            self._rounds += 1
+        elif error := _get(home, address, port):
+            return replace(call, error_at_home=error)
         self._serves = True
-        if address not in self._home.addresses:
-            why = f"the host's address is {self._home.private_ip}; see the client's network_interface"
-        elif self._rules.known:
-            why = "the security groups admit the call, so see the hosts' own firewalls"
-        else:
-            why = "see the security groups and the hosts' own firewalls"
-        return (Broken if self._rounds >= ROUNDS else Pending)(f"{seen}, only to its own; {why}")
+        if address not in home.addresses:
+            call = replace(call, other_address=home.private_ip)
+        return replace(call, rounds=self._rounds)
 
 
 def _get(caller: Host, address: str, port: int) -> str:

@@ -116,13 +116,16 @@ def _look(host: Host, agent: AgentName, listener: Listener) -> Outcome:
 def judge_certificate(served: x509.Certificate, stored: x509.Certificate | None, file: str, now: datetime) -> Outcome:
     """Judge a served certificate; `stored` is that in its `file`, if that could be read."""
     end = served.not_valid_after_utc
-    serves = f"it serves a certificate that {'expired' if end < now else 'expires'} on {end:%Y-%m-%d %H:%M} UTC"
+    verb = "expired" if end < now else "expires"
+    serves = f"it serves a certificate that {verb} on {end:%Y-%m-%d %H:%M} UTC"
     if stored and stored != served:
         other = f"{file} has another, which expires on {stored.not_valid_after_utc:%Y-%m-%d}"
         return Pending(f"{serves}, while {other}; reload the agent after each renewal")
     if end - now < min(SOON, (end - served.not_valid_before_utc) / LAST_PART):
         return Broken(f"{serves}; renew {file or 'it'}, and reload the agent")
-    return NotLookedAt(f"a certificate in {file} to compare it with") if file and not stored else Ok(serves)
+    if file and not stored:
+        return NotLookedAt(f"a certificate in {file} to compare it with")
+    return Ok(serves)
 
 
 def _served(host: Host, agent: AgentName, listener: Listener) -> x509.Certificate:

@@ -53,29 +53,49 @@ def judge_drivers(
     states: Mapping[str, Mapping[str, Any]], config: Mapping[str, Any], *, starts_docker: bool
 ) -> Iterator[tuple[str, Outcome]]:
     """Judge a node's drivers by its agent's running configuration; omit those that are merely on by default."""
-    options = config["Client"].get("Options") or {}
-    allowed, denied = (
-        {name for key in keys for name in re.split(r"[,\s]+", options.get(f"driver.{key}", "")) if name}
-        for keys in (("allowlist", "whitelist"), ("denylist", "blacklist"))
-    )
+    allowed = _listed(config, "driver.allowlist", "driver.whitelist")
+    denied = _listed(config, "driver.denylist", "driver.blacklist")
     blocks = {str(plugin["Name"]) for plugin in config.get("Plugins") or ()}
-    configured = {name.removeprefix(_PLUGIN) for name in blocks}
+    enabled = allowed | {block.removeprefix(_PLUGIN) for block in blocks}
+    if starts_docker:
+        enabled.add("docker")
     for name, state in sorted(states.items()):
-        reason = str(state.get("HealthDescription") or "Nomad gives no reason")
-        if name == _RUNS_NOTHING or reason == "disabled":
-            continue
-        if state.get("Healthy"):
-            yield name, Ok("healthy") if name in DRIVERS else NotLookedAt("a job of your own to run a task with it")
-        elif state.get("Detected"):
-            yield name, Pending(f"it is detected, but unhealthy: {reason}")
-        elif name == "exec":  # it is part of Nomad, so waiting cannot help
-            yield name, Broken(f"it is enabled, but not detected: {reason}; if that is intended, {_deny(name)}")
-        elif name in configured | allowed or (name == "docker" and starts_docker):
-            yield name, Pending(f"it is enabled, but not detected: {reason}; if that is intended, {_deny(name)}")
-    for block in sorted(block for block in blocks if block.startswith(_PLUGIN)):
+        outcome = _judge_driver(name, state, is_enabled=name in enabled)
+        if outcome is not None:
+            yield name, outcome
+    for block in sorted(blocks):
         name = block.removeprefix(_PLUGIN)
-        if not {name, block} & {*states, *denied} and (not allowed or name in allowed):
-            yield name, Broken(f"it is configured, but Nomad has loaded no {block} from {config.get('PluginDir')}")
+        if not block.startswith(_PLUGIN) or name in states or block in states:
+            continue
+        if name in denied or block in denied or (allowed and name not in allowed):
+            continue
+        yield name, Broken(f"it is configured, but Nomad has loaded no {block} from {config.get('PluginDir')}")
+
+
+def _judge_driver(name: str, state: Mapping[str, Any], *, is_enabled: bool) -> Outcome | None:
+    reason = str(state.get("HealthDescription") or "Nomad gives no reason")
+    if name == _RUNS_NOTHING or reason == "disabled":
+        return None
+    if state.get("Healthy") and name in DRIVERS:
+        return Ok("healthy")
+    if state.get("Healthy"):
+        return NotLookedAt("a job of your own to run a task with it")
+    if state.get("Detected"):
+        return Pending(f"it is detected, but unhealthy: {reason}")
+    if name == "exec":  # it is part of Nomad, so waiting cannot help
+        return Broken(f"it is enabled, but not detected: {reason}; if that is intended, {_deny(name)}")
+    if is_enabled:
+        return Pending(f"it is enabled, but not detected: {reason}; if that is intended, {_deny(name)}")
+    return None
+
+
+def _listed(config: Mapping[str, Any], *keys: str) -> set[str]:
+    """Return the names in some of a client's options."""
+    options = config["Client"].get("Options") or {}
+    names: set[str] = set()
+    for key in keys:
+        names.update(re.findall(r"[^,\s]+", options.get(key, "")))
+    return names
 
 
 def _deny(name: str) -> str:

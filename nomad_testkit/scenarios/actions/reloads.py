@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Mapping
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.agent import AgentName
@@ -62,6 +63,53 @@ def try_reloads(cluster: Cluster, *, signal_seconds: float = SIGNAL_SECONDS) -> 
     trial.conclude(results, needs="an agent")
 
 
+@dataclass(slots=True)
+class Reloaded:
+    """What was seen of one reload. Its observer stops at the first step that fails."""
+
+    unit: str
+    command: str
+    """What the unit runs for a reload."""
+    state_before: str = ""
+    """The state of the unit, if the agent did not run before the reload."""
+    can_reload: bool = True
+    status: int = 0
+    """That of `systemctl reload`."""
+    unheard_for: float | None = None
+    """The seconds for which the agent has logged no signal."""
+    api_error: str = ""
+    """Why Consul rejects a reload through its API."""
+    silence: str = ""
+    """Why the agent does not respond afterwards."""
+    has_exited: bool = False
+    log: str = ""
+
+
+def judge_reload(seen: Reloaded) -> Outcome:
+    """Judge a reload by its first step that failed."""
+    if seen.state_before:
+        return Broken(f"it cannot be reloaded: {seen.state_before}")
+    if seen.has_exited:
+        return Broken(f"the agent exited after `{seen.command}`: {_shown(seen.log.splitlines())}")
+    if not seen.can_reload:
+        return NotLookedAt("ExecReload in the agent's unit")
+    if seen.status:
+        said = _shown(seen.log.splitlines())
+        return Broken(f"`systemctl reload {seen.unit}` exited with {seen.status}: {said}; it runs `{seen.command}`")
+    if seen.unheard_for is not None:
+        return Broken(f"`{seen.command}` exited with 0, but the agent logged no SIGHUP in {seen.unheard_for:g} s")
+    if seen.api_error:
+        return Broken(f"the agent cannot load its configuration: {_shown([seen.api_error])}")
+    if seen.silence:
+        return Pending(seen.silence)
+    errors = reload_errors(seen.log)
+    if errors:
+        return Broken(f"`systemctl reload {seen.unit}` exited with 0, but the unit logged: {_shown(errors)}")
+    if not _CAUGHT.search(seen.log):
+        return NotLookedAt("a line in the agent's log to confirm the reload, which it survived")
+    return Ok("the same process responds")
+
+
 def _try_at(host: Host, agent: AgentName, signal_seconds: float) -> tuple[Outcome, bool]:
     """Return the outcome, and whether the agent's process survived."""
     if isinstance(config := settled(lambda: self_description(host, agent)), Pending):
@@ -71,15 +119,10 @@ def _try_at(host: Host, agent: AgentName, signal_seconds: float) -> tuple[Outcom
     if is_outdated(host, agent, config):
         return NotLookedAt("an agent that serves the certificate in its file: a reload would hide the defect"), True
     try:
-        reload = _Reload(host, agent, signal_seconds)
-        if not reload.runs():  # whatever stops it later is not the reload
-            return Broken(f"it cannot be reloaded: {host.unit_state(agent)}"), True
-        outcome = reload.run(config)
-        if reload.runs():
-            return outcome, True
-        return reload.restore(), False
+        seen = _Reload(host, agent, signal_seconds).observe(config)
     except HostError as error:
         return Broken(str(error)), True
+    return judge_reload(seen), not seen.has_exited
 
 
 def reload_errors(log: str) -> list[str]:
@@ -105,26 +148,37 @@ class _Reload:
         self._caught = 0
         self._sizes = {n: int(size) for n in (1, 2) if (size := self._facts.get(f"Size{n}"))}
 
-    def run(self, config: Mapping[str, Any]) -> Outcome:
+    def observe(self, config: Mapping[str, Any]) -> Reloaded:
         """Reload the agent, and wait until it has finished. Raises HostError."""
-        if self._facts["CanReload"] != "yes":
-            return NotLookedAt("ExecReload in the agent's unit")
-        logs_signal = self._logs_signal(config)
-        if (failure := self._reload(await_signal=logs_signal)) is not None:
-            return failure
+        seen = Reloaded(self._unit, without_values(self._commands) or "SIGHUP")
+        if not self._runs():  # whatever stops it later is not the reload
+            seen.state_before = str(self._host.unit_state(self._agent))
+            return seen
+        seen.can_reload = self._facts["CanReload"] == "yes"
+        if seen.can_reload:
+            self._reload_twice(seen, await_signal=self._logs_signal(config))
+        if not self._runs():
+            seen.has_exited, seen.log = True, self._log()
+            with suppress(HostError):  # for the sake of later tests
+                self._host.run(f"systemctl reset-failed {self._unit}; systemctl start {self._unit}", sudo=True)
+        return seen
+
+    def _reload_twice(self, seen: Reloaded, *, await_signal: bool) -> None:
         # Neither agent logs the end of a reload. Consul's API returns the error of one; Nomad handles signals in turn,
         # so it has finished the first reload once it logs a second.
-        failure = self._reload_by_api() if self._agent == "consul" else self._reload(await_signal=logs_signal)
-        if failure is not None:
-            return failure
-        if (silent := settled(self._responds)) is not None:
-            return silent
-        log = self._log()
-        if errors := reload_errors(log):
-            return Broken(f"`systemctl reload {self._unit}` exited with 0, but the unit logged: {_shown(errors)}")
-        if not _CAUGHT.search(log):
-            return NotLookedAt("a line in the agent's log to confirm the reload, which it survived")
-        return Ok("the same process responds")
+        if not self._reload(seen, await_signal=await_signal):
+            return
+        if self._agent == "consul":
+            seen.api_error = self._reload_by_api()
+            if seen.api_error:
+                return
+        elif not self._reload(seen, await_signal=await_signal):
+            return
+        silence = settled(self._ask_agent)
+        if silence is None:
+            seen.log = self._log()
+        else:
+            seen.silence = silence.seen
 
     def _logs_signal(self, config: Mapping[str, Any]) -> bool:
         """Whether a reload that reaches the agent is certain to show in the log that can be read."""
@@ -136,50 +190,42 @@ class _Reload:
         # Consul logs nothing about a reload through its API, which any command but `kill` may use.
         return level in ("trace", "debug", "info") and (not self._commands or "kill" in self._commands)
 
-    def _reload(self, *, await_signal: bool) -> Broken | None:
+    def _reload(self, seen: Reloaded, *, await_signal: bool) -> bool:
+        """Run `systemctl reload`, and return whether it has reached the agent."""
         done = self._host.run(f"systemctl reload {self._unit}", sudo=True, check=False, timeout=2 * PATIENCE)
         if done.status:
-            said = _shown(self._log(own=True).splitlines() or done.stderr.splitlines())
-            return Broken(f"`systemctl reload {self._unit}` exited with {done.status}: {said}; it runs `{self._text}`")
+            seen.status, seen.log = done.status, self._log(own=True) or done.stderr
+            return False
+        if await_signal and settled(self._await_signal, self._signal_seconds) is not None:
+            seen.unheard_for = self._signal_seconds
+            return False
+        return True
 
-        def caught() -> Pending | None:
-            before, self._caught = self._caught, len(_CAUGHT.findall(self._log()))
-            return Pending("") if self._caught <= before and self.runs() else None
-
-        if await_signal and settled(caught, self._signal_seconds) is not None:
-            return Broken(f"`{self._text}` exited with 0, but the agent logged no SIGHUP in {self._signal_seconds:g} s")
+    def _await_signal(self) -> Pending | None:
+        before, self._caught = self._caught, len(_CAUGHT.findall(self._log()))
+        if self._caught <= before and self._runs():
+            return Pending("")
         return None
 
-    def _reload_by_api(self) -> Broken | None:
+    def _reload_by_api(self) -> str:
+        """Return Consul's error, if it has one."""
         with closing(self._host.connect_through_shell("consul")) as api:
             try:
                 api.put("/v1/agent/reload", None)
             except AgentApiError as error:
                 if error.status not in (None, FORBIDDEN):
-                    return Broken(f"the agent cannot load its configuration: {_shown([error.message])}")
-        return None
+                    return error.message or "no output"
+        return ""
 
-    def _responds(self) -> Pending | None:
-        if self.runs():  # else the caller reports that it has exited
+    def _ask_agent(self) -> None:
+        if self._runs():  # else `observe` reports that it has exited
             with closing(self._host.connect_through_shell(self._agent)) as api:
                 api.agent()
-        return None
 
-    def runs(self) -> bool:
+    def _runs(self) -> bool:
         """Whether the process from before the reload still runs, and systemd is not stopping it."""
         script = f"test -d /proc/{self._pid} && systemctl is-active --quiet {self._unit}"
         return self._host.run(script, sudo=True, check=False).status == 0
-
-    def restore(self) -> Broken:
-        """Start the agent that a reload has stopped, for the sake of later tests, and return the failure."""
-        said = _shown(self._log().splitlines())
-        with suppress(HostError):
-            self._host.run(f"systemctl reset-failed {self._unit}; systemctl start {self._unit}", sudo=True)
-        return Broken(f"the agent exited after `{self._text}`: {said}")
-
-    @property
-    def _text(self) -> str:
-        return without_values(self._commands) or "SIGHUP"
 
     def _log(self, *, own: bool = False) -> str:
         """Return what the unit has logged since the start; with `own`, without systemd's lines."""

@@ -31,21 +31,36 @@ def try_tasks_as_nobody(cluster: Cluster, *, within: float = STARTS) -> dict[Hos
     with started(cluster, "batch", probes, within) as tasks:
         closed = {}
         for task in tasks:
-            error = task.outcome.reason if isinstance(task.outcome, Broken) else ""
-            if task.probe.driver == "raw_exec" and (denied := CLOSED_DIRECTORY.search(error)):
-                closed[task.host] = denied[0]
+            if denial := closed_directory(task):
+                closed[task.host] = denial
             else:
-                results.append(Action(task.host, f"{task.probe.driver} task as nobody", _as_nobody(task)))
+                outcome = judge_as_nobody(task.outcome, _agent_user(task))
+                results.append(Action(task.host, f"{task.probe.driver} task as nobody", outcome))
         trial.conclude(results, needs="a client", warns=bool(closed))
     return closed
 
 
-def _as_nobody(task: Started) -> Outcome:
-    if not isinstance(task.outcome, Broken):
-        return Ok("completed") if isinstance(task.outcome, Ok) else task.outcome
-    if "operation not permitted" in task.outcome.reason and task.host.survey()["nomad"].user not in ("", "root"):
+def closed_directory(task: Started) -> str:
+    """Return Nomad's error if a raw_exec task may not enter its own directory."""
+    if task.probe.driver != "raw_exec" or not isinstance(task.outcome, Broken):
+        return ""
+    denial = CLOSED_DIRECTORY.search(task.outcome.reason)
+    return denial[0] if denial else ""
+
+
+def judge_as_nobody(outcome: Outcome, agent_user: str) -> Outcome:
+    """Judge a task as nobody; `agent_user` is that of its client, if the task was not permitted to start."""
+    if isinstance(outcome, Ok):
+        return Ok("completed")
+    if agent_user not in ("", "root"):
         return NotLookedAt("a client that runs as root")  # the test of enabled drivers tells whether it should
-    return task.outcome
+    return outcome
+
+
+def _agent_user(task: Started) -> str:
+    if isinstance(task.outcome, Broken) and "operation not permitted" in task.outcome.reason:
+        return task.host.survey()["nomad"].user
+    return ""
 
 
 def clients_for(cluster: Cluster, action: str) -> tuple[dict[Host, dict[str, Any]], list[Action]]:

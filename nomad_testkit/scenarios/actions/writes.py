@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 import uuid
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -52,13 +52,31 @@ def try_writes_without_token(cluster: Cluster) -> None:
 
     def write(place: tuple[Host, AgentName]) -> Iterator[Action]:
         host, agent = place
-        if (outcome := settled(lambda: _try_at(host, agent))) is not None:
+        seen = settled(lambda: _observe(host, agent))
+        if seen is not None:
+            outcome = seen if isinstance(seen, Pending) else judge_writes(agent, seen)
             yield Action(host, f"write to {agent} without a token", outcome)
 
     trial.conclude(at_once(every_agent(cluster), write), needs="an agent with ACLs enabled")
 
 
-def _try_at(host: Host, agent: AgentName) -> Outcome | None:
+@dataclass(frozen=True, slots=True)
+class Writes:
+    """The writes of the first caller that could make any, or else of the last one."""
+
+    caller: str
+    tried: int
+    accepted: Sequence[str]
+
+
+def judge_writes(agent: AgentName, seen: Writes) -> Outcome:
+    """Require that an agent has denied all writes."""
+    if seen.accepted:
+        return Broken(f"ACLs are enabled, but {seen.caller} could {', '.join(seen.accepted)}; {_REMEDIES[agent]}")
+    return Ok(f"{seen.tried} kinds of writes were denied")
+
+
+def _observe(host: Host, agent: AgentName) -> Writes | None:
     """Return None if the agent has no ACLs."""
     with closing(host.connect_through_shell(agent)) as local:
         if not _has_acls(local):
@@ -66,11 +84,13 @@ def _try_at(host: Host, agent: AgentName) -> Outcome | None:
         callers = [("its own host", local, ""), ("this machine", host.api(agent), "")]
         if agent == "consul":  # an agent's default token hides the anonymous one, but anybody may send that
             callers.append((f'a caller with the token "{_ANONYMOUS}"', local, _ANONYMOUS))
-        for origin, api, token in callers:
+        for caller, api, token in callers:
             writes = _consul_writes() if agent == "consul" else _nomad_writes(api)
-            if accepted := [what for write in writes if (what := _send(api, write, token))]:
-                return Broken(f"ACLs are enabled, but {origin} could {', '.join(accepted)}; {_REMEDIES[agent]}")
-    return Ok(f"{len(writes)} kinds of writes were denied")
+            sent = [_send(api, write, token) for write in writes]
+            seen = Writes(caller, len(writes), list(filter(None, sent)))
+            if seen.accepted:
+                break
+    return seen
 
 
 def _has_acls(api: AgentClient) -> bool:

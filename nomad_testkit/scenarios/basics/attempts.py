@@ -53,6 +53,19 @@ def until(look: Callable[[], T | Pending | Broken | NotLookedAt], within: float 
     return seen
 
 
+def concluded(outcome: Outcome) -> str:
+    """Return what a step has seen. Raises Stopped unless it has passed."""
+    if not isinstance(outcome, Ok):
+        raise Stopped(outcome)
+    return outcome.value
+
+
+def _judge_error(error: AgentApiError) -> Broken | NotLookedAt:
+    if error.status == FORBIDDEN:
+        return _refusal(error)
+    return Broken(str(error))
+
+
 def _refusal(error: AgentApiError) -> NotLookedAt:
     return NotLookedAt(f"a token with more rights ({error.message.strip()})")
 
@@ -76,7 +89,7 @@ class Attempt:
         except Stopped as stopped:
             outcome = stopped.outcome
         except AgentApiError as error:
-            outcome = _refusal(error) if error.status == FORBIDDEN else Broken(str(error))
+            outcome = _judge_error(error)
         except (FaultError, HostError, JobError, WaitTimeout) as error:
             outcome = Broken(str(error))
         if isinstance(outcome, Pending | Broken) and not outcome.causes:

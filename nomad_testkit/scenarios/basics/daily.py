@@ -4,30 +4,32 @@ from __future__ import annotations
 
 import copy
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.clients.snapshots import check_snapshot
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.checks.probe_tasks import Client, one_client_a_group, one_host_a_group
 from nomad_testkit.checks.retries import PATIENCE
+from nomad_testkit.cluster.check import Verdict
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.faults.changes import delete_data
 from nomad_testkit.faults.repairs import Repairs
-from nomad_testkit.jobs.job import Job
+from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.jobs.probes import submit
 from nomad_testkit.scenarios.actions.results import Action, Trial, at_once
-from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
+from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, concluded, until
 from nomad_testkit.scenarios.basics.probing import await_allocation, service_spec, task_of
 from nomad_testkit.scenarios.basics.task_commands import try_commands
 from nomad_testkit.scenarios.basics.task_inputs import input_attempts
-from nomad_testkit.wait import Broken, Pending
+from nomad_testkit.wait import Broken, Ok, Pending
 
 _METRICS = {"nomad": "/v1/metrics", "consul": "/v1/agent/metrics"}
 _REMEDY = "Repeat it with the agent's own command line, and read the agent's log."
@@ -64,20 +66,27 @@ def _of_agents(cluster: Cluster) -> Iterator[Attempt]:
 
 
 def _save_snapshot(server: Host, agent: AgentName) -> str:
-    snapshot = until(server.api(agent).save_snapshot, PATIENCE)
+    return concluded(judge_snapshot(agent, until(server.api(agent).save_snapshot, PATIENCE)))
+
+
+def judge_snapshot(agent: AgentName, snapshot: bytes) -> Verdict:
+    """Require that a snapshot matches its own checksums."""
     try:
         check_snapshot(snapshot, agent)
     except UsageError as error:
-        raise Stopped(Broken(str(error))) from None
-    return f"it is intact, with {len(snapshot)} bytes"
+        return Broken(str(error))
+    return Ok(f"it is intact, with {len(snapshot)} bytes")
 
 
 def _read_metrics(host: Host, agent: AgentName) -> str:
-    # Which ones it has depends on the moment and on its filters; the comparison of two nights knows them.
-    metrics = until(lambda: host.api(agent).get(_METRICS[agent]), PATIENCE)
+    return concluded(judge_metrics(agent, until(lambda: host.api(agent).get(_METRICS[agent]), PATIENCE)))
+
+
+def judge_metrics(agent: AgentName, metrics: Mapping[str, Any]) -> Verdict:
+    """Require gauges. Which ones depends on the moment and on its filters; the comparison of two nights knows them."""
     if "Gauges" not in metrics:
-        raise Stopped(Broken(f"expected gauges at {_METRICS[agent]}, found {', '.join(metrics) or 'nothing'}"))
-    return f"{len(metrics['Gauges'] or ())} gauges"
+        return Broken(f"expected gauges at {_METRICS[agent]}, found {', '.join(metrics) or 'nothing'}")
+    return Ok(f"{len(metrics['Gauges'] or ())} gauges")
 
 
 def _use_key(cluster: Cluster, host: Host) -> str:
@@ -85,9 +94,14 @@ def _use_key(cluster: Cluster, host: Host) -> str:
     with Repairs() as repairs:
         repairs.plan(f"delete {key}", delete_data, cluster, [], prefix=key)
         until(lambda: host.consul.put_key(key, key), PATIENCE)
-        if (found := until(lambda: host.consul.get_key(key), PATIENCE)) != key.encode():
-            raise Stopped(Broken(f"expected the value that was just written, found {found!r}"))
-    return "a key was written and read"
+        return concluded(judge_key(key, until(lambda: host.consul.get_key(key), PATIENCE)))
+
+
+def judge_key(written: str, found: bytes | None) -> Verdict:
+    """Require that a key has the value that was written."""
+    if found != written.encode():
+        return Broken(f"expected the value that was just written, found {found!r}")
+    return Ok("a key was written and read")
 
 
 def _change(cluster: Cluster, client: Client) -> str:
@@ -99,7 +113,7 @@ def _change(cluster: Cluster, client: Client) -> str:
             try:
                 change()
                 known.append(await_allocation(cluster, client.host, job, "running", besides=known).id)
-                until(partial(_deployed, job))
+                until(lambda: judge_deployment(job.deployment()))
             except Stopped as stopped:
                 if isinstance(outcome := stopped.outcome, Pending):
                     raise Stopped(replace(outcome, seen=f"after the {what}, {outcome.seen}")) from None
@@ -111,19 +125,21 @@ def _change(cluster: Cluster, client: Client) -> str:
         deploy("update", lambda: job.update(updated))
         deploy("revert", job.revert)
         deploy("scaling", lambda: job.scale(2))
-        until(partial(_collected, client.host, known[0]), PATIENCE)
+        until(lambda: judge_collection(is_kept=_collect(client.host, known[0])), PATIENCE)
     return "each was deployed, and the client collected the first allocation"
 
 
-def _deployed(job: Job) -> Pending | Broken | None:
-    deployment = job.deployment()
+def judge_deployment(deployment: Deployment) -> Verdict:
+    """Require that a deployment has succeeded."""
     if deployment.status == "failed":
         return Broken(f"the deployment of version {deployment.version}: {deployment.description}")
-    return None if deployment.status == "successful" else Pending("its deployment has not succeeded")
+    if deployment.status != "successful":
+        return Pending("its deployment has not succeeded")
+    return Ok("it has succeeded")
 
 
-def _collected(host: Host, allocation: str) -> Pending | None:
-    """Ask the client's own agent, since the directory and its garbage collection are the client's."""
+def _collect(host: Host, allocation: str) -> bool:
+    """Collect an allocation, and return whether its directory is still there. Both are up to the client's own agent."""
     with suppress(AgentApiError):  # the client may have collected it by itself
         host.nomad.send("GET", f"/v1/client/allocation/{allocation}/gc")
     try:
@@ -131,5 +147,12 @@ def _collected(host: Host, allocation: str) -> Pending | None:
     except AgentApiError as error:
         if error.status is None:
             raise
-        return None
-    return Pending("the client keeps the directory of a stopped allocation in spite of a garbage collection")
+        return False
+    return True
+
+
+def judge_collection(*, is_kept: bool) -> Verdict:
+    """Require that a garbage collection has removed the directory of a stopped allocation."""
+    if is_kept:
+        return Pending("the client keeps the directory of a stopped allocation in spite of a garbage collection")
+    return Ok("it is collected")

@@ -6,13 +6,14 @@ from contextlib import suppress
 from functools import partial
 
 from nomad_testkit.checks.probe_tasks import Client, one_client_a_group
+from nomad_testkit.cluster.check import Verdict
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.probes import MESSAGE, pinned_spec, submit
 from nomad_testkit.scenarios.actions.results import Trial
-from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
+from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, concluded, run_all, until
 from nomad_testkit.scenarios.basics.probing import await_allocation, task_of
-from nomad_testkit.wait import Broken
+from nomad_testkit.wait import Broken, Ok
 
 _GOALS = {"service": "running", "system": "running", "batch": "complete", "sysbatch": "complete"}
 _REMEDY = "Run such a job by hand, and read `nomad job status` and the logs of the leader and of the client."
@@ -64,6 +65,11 @@ def _dispatch(cluster: Cluster, client: Client) -> str:
     task_of(spec)["DispatchPayload"] = {"File": "payload"}
     with submit(cluster, spec) as job:
         allocation = await_allocation(cluster, client.host, job.dispatch(payload=MESSAGE), "running")
-        if (payload := until(lambda: allocation.read("local/payload"))) != MESSAGE:
-            raise Stopped(Broken(f"expected the payload {MESSAGE!r}, found {payload!r}"))
-    return "a dispatched job got its payload"
+        return concluded(judge_payload(until(lambda: allocation.read("local/payload"))))
+
+
+def judge_payload(payload: str) -> Verdict:
+    """Require that a dispatched job has got the payload that was sent."""
+    if payload != MESSAGE:
+        return Broken(f"expected the payload {MESSAGE!r}, found {payload!r}")
+    return Ok("a dispatched job got its payload")

@@ -12,6 +12,7 @@ from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.configuration import assignments, option_values, read_files
 from nomad_testkit.checks.probe_tasks import Client, one_client_a_group
 from nomad_testkit.checks.retries import PATIENCE
+from nomad_testkit.cluster.check import Verdict
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import Cause, HostError
@@ -27,7 +28,7 @@ from nomad_testkit.scenarios.basics.probing import (
     service_spec,
     task_of,
 )
-from nomad_testkit.wait import Broken, Pending
+from nomad_testkit.wait import Broken, Ok, Pending
 
 Secrets = Mapping[str, str]
 """By value, where an agent has it, such as ``nomad's CONSUL_HTTP_TOKEN``."""
@@ -85,13 +86,17 @@ def _seen_by(cluster: Cluster, client: Client, probe: Probe, files: Sequence[str
         run_first(task_of(spec), _opening(files))
     with submit(cluster, spec) as job:
         allocation = await_allocation(cluster, client.host, job, "running")
-
-        def output() -> str | Pending:
-            text = allocation.logs()
-            return text if MESSAGE in text else Pending("the task has not printed its line")
-
-        readable = _opened(until(output, PATIENCE)) if files else []
+        readable = []
+        if files:
+            readable = _opened(until(lambda: judge_start(allocation.logs()), PATIENCE).value)
         return _environment(client.host, await_process(client.host, job, allocation.id)), readable
+
+
+def judge_start(log: str) -> Verdict:
+    """Require that a probe has printed its line, and so has tried all files. Ok has its log."""
+    if MESSAGE not in log:
+        return Pending("the task has not printed its line")
+    return Ok(log)
 
 
 def _readable_by_nobody(host: Host, files: Sequence[str]) -> list[str]:
@@ -115,13 +120,17 @@ def judge(driver: str, known: Secrets, environment: Mapping[str, str], readable:
     """Describe the variables and files in which a task has found secrets, without any value."""
     found, causes = [], []
     for name, value in sorted(environment.items()):
-        if origin := next((origin for secret, origin in known.items() if secret in value), None):
-            found.append(f"its variable {name} has the value of {origin}")
-            causes.append(Cause("secret-in-task", f"{driver}: variable {name}", remedy=_IN_ENVIRONMENT))
+        for secret, origin in known.items():
+            if secret in value:
+                found.append(f"its variable {name} has the value of {origin}")
+                causes.append(Cause("secret-in-task", f"{driver}: variable {name}", remedy=_IN_ENVIRONMENT))
+                break
     for file in readable:
         found.append(f"it can read {file}, which has a secret of an agent")
         causes.append(Cause("secret-in-task", f"{driver}: file {file}", remedy=_IN_FILE))
-    return Broken("; ".join(found), tuple(causes)) if found else None
+    if found:
+        return Broken("; ".join(found), tuple(causes))
+    return None
 
 
 def secrets_of_agents(host: Host) -> tuple[Secrets, list[str], list[str]]:

@@ -97,9 +97,11 @@ def main_pids(processes: Sequence[Process], allocation: str) -> list[int]:
 
 def await_process(host: Host, job: Job, allocation: str) -> int:
     """Return the main process of a running allocation. Raises Stopped."""
+    return until(lambda: judge_processes(main_pids(processes_of(host, job), allocation))).value
 
-    def look() -> int | Pending:
-        pids = main_pids(processes_of(host, job), allocation)
-        return pids[0] if len(pids) == 1 else Pending(f"expected one process of the task, found {len(pids)}")
 
-    return until(look)
+def judge_processes(pids: Sequence[int]) -> Ok[int] | Pending:
+    """Require that a task has exactly one main process."""
+    if len(pids) != 1:
+        return Pending(f"expected one process of the task, found {len(pids)}")
+    return Ok(pids[0])

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence, Set
 from contextlib import ExitStack
 from functools import partial
 
@@ -11,7 +11,7 @@ from nomad_testkit.checks.host_state import abilities, abilities_before, belongi
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.checks.probe_tasks import one_client_a_group, one_host_a_group
 from nomad_testkit.checks.retries import PATIENCE, once_started
-from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.check import NotLookedAt, Verdict
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.responses import agents_on
@@ -19,8 +19,8 @@ from nomad_testkit.errors import Cause, stable
 from nomad_testkit.faults.changes import make_eligible
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.health import server_checks
-from nomad_testkit.scenarios.actions.results import Action, Trial, at_once
-from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, run_all, until
+from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
+from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, concluded, run_all, until
 from nomad_testkit.scenarios.basics.supervisors import Supervised, reconnect
 from nomad_testkit.scenarios.basics.workload import LOST, RESTARTED, Workload
 from nomad_testkit.scenarios.reboot.next_boot import remember_starts
@@ -85,6 +85,28 @@ def waves(cluster: Cluster, hosts: Sequence[Host]) -> list[list[Host]]:
         else:
             result.append(rest)
     return result
+
+
+def judge_adoption(fates: Collection[Broken], *, is_kill_mode_waived: bool, was_too_slow: bool) -> Outcome:
+    """Judge what has happened to the tasks of a client that were not adopted."""
+    causes = causes_in(fates)
+    kinds = {cause.kind for cause in causes}
+    if kinds == {RESTARTED} and is_kill_mode_waived:  # Nomad's unit may stop with Consul's
+        return _KILL_MODE_WAIVED
+    if was_too_slow:
+        return NotLookedAt("a less busy machine: the client missed a heartbeat while it waited for a CPU")
+    if fates:
+        return Broken("; ".join(failure.reason for failure in fates), causes)
+    return Ok("each has its process")
+
+
+def judge_possessions(before: Set[str], now: Set[str]) -> Verdict:
+    """Require that a host's agents have all that they had before their restarts."""
+    lost = sorted(before - now)
+    if not lost:
+        return Ok("they have what they had")
+    causes = tuple(Cause("lost-at-restart", stable(one), remedy=remedy_for_loss(one) or _FIND_SOURCE) for one in lost)
+    return Pending(f"it is missing {'; '.join(lost)}", causes)
 
 
 class _Restarts:
@@ -163,17 +185,15 @@ class _Restarts:
                 workload.await_end("the drain of its client")
             return "the client drained itself"
         fates = workload.fates()
-        causes = causes_in(fates.values())
-        kinds = {cause.kind for cause in causes}
-        if kinds == {RESTARTED} and self._is_waived("kill-mode", host):  # Nomad's unit may stop with Consul's
+        has_lost_one = any(cause.kind == LOST for cause in causes_in(fates.values()))
+        outcome = judge_adoption(
+            fates.values(),
+            is_kill_mode_waived=self._is_waived("kill-mode", host),
+            was_too_slow=has_lost_one and self._was_too_slow(workload),
+        )
+        if isinstance(outcome, NotLookedAt):
             workload.forget(list(fates))
-            raise Stopped(_KILL_MODE_WAIVED)
-        if LOST in kinds and self._was_too_slow(workload):
-            workload.forget(list(fates))
-            raise Stopped(NotLookedAt("a less busy machine: the client missed a heartbeat while it waited for a CPU"))
-        if fates:
-            raise Stopped(Broken("; ".join(failure.reason for failure in fates.values()), causes))
-        return "each has its process"
+        return concluded(outcome)
 
     def _was_too_slow(self, workload: Workload) -> bool:
         """Return whether the servers took the client for dead, because its host is overloaded."""
@@ -202,12 +222,4 @@ class _Restarts:
         return named | able(self._cluster, host) | belongings(self._cluster, host)
 
     def _has_all(self, host: Host, before: set[str]) -> str:
-        def look() -> str | Pending:
-            if not (lost := sorted(before - self._possessions(host, abilities))):
-                return "they have what they had"
-            causes = tuple(
-                Cause("lost-at-restart", stable(one), remedy=remedy_for_loss(one) or _FIND_SOURCE) for one in lost
-            )
-            return Pending(f"it is missing {'; '.join(lost)}", causes)
-
-        return until(look)
+        return until(lambda: judge_possessions(before, self._possessions(host, abilities))).value

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.probe_tasks import STARTS
 from nomad_testkit.cluster.agent_logs import last_errors
-from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.check import NotLookedAt, Verdict
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import CRASHES
@@ -24,6 +24,68 @@ from nomad_testkit.scenarios.basics.attempts import Stopped, until
 from nomad_testkit.wait import Broken, Ok, Pending
 
 _STARVED_SECONDS = 3.0
+
+
+@dataclass(frozen=True, slots=True)
+class Killed:
+    """An agent after SIGKILL, as its supervisor reports it."""
+
+    agent: AgentName
+    unit: remedies.Properties
+    tolerated: float | None = None
+    """The seconds after which the servers are certain to give up its tasks; None if it runs none."""
+    given_up: str = ""
+    """The state in which its supervisor has left it for good."""
+    has_process: bool = False
+
+    @property
+    def has_late_start(self) -> bool:
+        """Whether systemd has scheduled a start so far ahead that waiting would show nothing new."""
+        longest_wait = min(self.tolerated or remedies.HEARTBEAT_SECONDS, STARTS)
+        return self.unit.get("SubState") == "auto-restart" and remedies.restart_delay(self.unit) >= longest_wait
+
+
+def judge_respawn(seen: Killed) -> Verdict:
+    """Require that the supervisor starts a killed agent in time, or is certain to."""
+    if seen.given_up:
+        cause = Cause("agent-not-restarted", seen.agent, remedy=remedies.for_staying_down(seen.unit))
+        return Broken(f"nothing started it again: {seen.given_up}", cause)
+    if seen.has_late_start:
+        return _judge_delay(seen)
+    if not seen.has_process:
+        return Pending("it has no new process")
+    return Ok("it has a new process")
+
+
+def _judge_delay(seen: Killed) -> Verdict:
+    delay = remedies.restart_delay(seen.unit)
+    if delay < (seen.tolerated or STARTS):
+        return Ok("systemd will start it in time")
+    why = f"systemd would start it again only after {delay:g} s (RestartSec)"
+    if seen.tolerated:
+        why += f", and the servers give up its tasks within {seen.tolerated:g} s"
+    return Broken(why, Cause("agent-not-restarted", f"{seen.agent}: RestartSec", remedy=remedies.for_delay(seen.unit)))
+
+
+def why_given_up(name: str, unit: remedies.Properties) -> str:
+    """Describe a unit that nothing is going to start again; empty for any other."""
+    is_due = unit.get("Job", "") not in ("", "0") or unit.get("OnFailure") or unit.get("UpheldBy")
+    if unit["ActiveState"] in ("failed", "inactive") and not is_due:
+        return f"{name} is {unit['ActiveState']}, with Restart={unit['Restart']}"
+    return ""
+
+
+def judge_exit(*, runs: bool) -> Verdict:
+    """Require that an agent's old process has exited."""
+    if runs:
+        return Pending("its old process still runs")
+    return Ok("it has exited")
+
+
+def judge_failed_start(silence: Pending, errors: Sequence[str]) -> Broken:
+    """Explain an agent that keeps crashing, or that its supervisor has given up, by the first error that it logs."""
+    why = errors[0] if errors else silence.seen
+    return Broken(f"it does not start again: {why}", silence.cause)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,9 +165,8 @@ class Supervised:
         command = f"supervisorctl {verb} {shlex.quote(self.program)}"
         return self.host.run(command, sudo=True, check=False, timeout=faults.WITHIN * 3).stdout
 
-    def _has_exited(self) -> Pending | None:
-        runs = self.host.run(f"test -d /proc/{self.pid}", sudo=True, check=False).status == 0
-        return Pending("its old process still runs") if runs else None
+    def _has_exited(self) -> Verdict:
+        return judge_exit(runs=self.host.run(f"test -d /proc/{self.pid}", sudo=True, check=False).status == 0)
 
     def _tolerated_absence(self) -> float | None:
         """Return the seconds after which the servers are certain to give up this client; None for another agent."""
@@ -122,24 +183,20 @@ class Supervised:
 
     def _respawn_failures(self, tolerated: float | None) -> list[Broken] | Pending:
         """Return why the supervisor does not start the killed agent in time, and nothing once it is certain to."""
-        state = self._given_up()
-        unit = remedies.properties_of(self.host, self.unit)
-        if state:
-            cause = Cause("agent-not-restarted", self.agent, remedy=remedies.for_staying_down(unit))
-            return [Broken(f"nothing started it again: {state}", cause)]
-        delay = remedies.restart_delay(unit)
-        is_certain = delay >= min(tolerated or remedies.HEARTBEAT_SECONDS, STARTS)
-        if unit.get("SubState") == "auto-restart" and is_certain:
-            # systemd has scheduled the start, so waiting would show nothing new. `start` would wait for its timer.
+        verdict = judge_respawn(self._observe_killed(tolerated))
+        if isinstance(verdict, Broken):
+            return [verdict]
+        return [] if isinstance(verdict, Ok) else verdict
+
+    def _observe_killed(self, tolerated: float | None) -> Killed:
+        given_up = self._given_up()
+        seen = Killed(self.agent, remedies.properties_of(self.host, self.unit), tolerated, given_up)
+        if given_up:
+            return seen
+        if seen.has_late_start:  # `start` would wait for its timer
             self.host.run(f"systemctl restart --no-block {shlex.quote(self.unit)}", sudo=True)
-            if delay < (tolerated or STARTS):
-                return []
-            why = f"systemd would start it again only after {delay:g} s (RestartSec)"
-            if tolerated:
-                why += f", and the servers give up its tasks within {tolerated:g} s"
-            cause = Cause("agent-not-restarted", f"{self.agent}: RestartSec", remedy=remedies.for_delay(unit))
-            return [Broken(why, cause)]
-        return [] if self.host.survey()[self.agent].pid else Pending("it has no new process")
+            return seen
+        return replace(seen, has_process=bool(self.host.survey()[self.agent].pid))
 
     def _given_up(self) -> str:
         if not self.unit:
@@ -147,12 +204,13 @@ class Supervised:
             # Before it restarts a program, supervisord lists it as exited for a second.
             if state and state[1] == "EXITED":
                 with suppress(Stopped):
-                    return until(lambda: Pending("") if "EXITED" in self._supervisorctl("status") else "", 10)
+                    return until(self._leaves_exited, 10)
             return f"supervisord lists {self.program} as {state[1]}" if state else ""
-        unit = remedies.properties_of(self.host, self.unit)
-        is_due = unit.get("Job", "") not in ("", "0") or unit.get("OnFailure") or unit.get("UpheldBy")
-        if unit["ActiveState"] in ("failed", "inactive") and not is_due:
-            return f"{self.unit} is {unit['ActiveState']}, with Restart={unit['Restart']}"
+        return why_given_up(self.unit, remedies.properties_of(self.host, self.unit))
+
+    def _leaves_exited(self) -> str | Pending:
+        if "EXITED" in self._supervisorctl("status"):
+            return Pending("")
         return ""
 
     def _is_back(self) -> Pending | Broken | None:
@@ -168,8 +226,7 @@ class Supervised:
             return None
         crashes = bool(self.unit) and self.host.unit_state(self.agent).restarts >= CRASHES
         if isinstance(response, Pending) and (crashes or self._given_up()):
-            why = next(iter(last_errors(self.host, self.agent)), response.seen)
-            return Broken(f"it does not start again: {why}", response.cause)
+            return judge_failed_start(response, last_errors(self.host, self.agent))
         return response
 
 

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from nomad_testkit.checks.probe_tasks import Client
 from nomad_testkit.checks.retries import PATIENCE
-from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.check import NotLookedAt, Verdict
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.jobs.allocation import Allocation
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.probes import MESSAGE, submit
 from nomad_testkit.scenarios.actions.results import Action
-from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
+from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, concluded, until
 from nomad_testkit.scenarios.basics.probing import (
     TASK,
     await_allocation,
@@ -24,7 +25,7 @@ from nomad_testkit.scenarios.basics.probing import (
     service_spec,
     task_of,
 )
-from nomad_testkit.wait import Broken, Pending
+from nomad_testkit.wait import Broken, Ok, Pending
 
 _REMEDY = "Repeat the command on a task of this client, and read the client's log."
 _SIGNALLED = "got SIGUSR1"
@@ -63,9 +64,7 @@ class _Task:
     def fs(self) -> str:
         # An allocation has no method that lists a directory.
         listed = until(lambda: self.job.nomad.get(f"/v1/client/fs/ls/{self.allocation.id}?path={TASK}"), PATIENCE)
-        if "local" not in (names := [entry["Name"] for entry in listed]):
-            raise Stopped(Broken(f"expected local in the task's directory, found {', '.join(names) or 'nothing'}"))
-        return "it lists the task's directory"
+        return concluded(judge_directory([entry["Name"] for entry in listed]))
 
     def exec(self) -> str:
         self._needs_shell()
@@ -74,9 +73,7 @@ class _Task:
         command = ["/bin/sh", "-c", 'echo "$NOMAD_ALLOC_ID"']
         # Not `run`: it words a time-out and a failed command differently, and acceptances hold these texts.
         line = until(lambda: self.job.nomad.exec_output(self.allocation.id, TASK, command), PATIENCE)
-        if line != self.allocation.id:
-            raise Stopped(Broken(f"expected a command to print the id of its allocation, found {line!r}"))
-        return "a command ran in the task"
+        return concluded(judge_exec(line, self.allocation.id))
 
     def signal(self) -> str:
         self._needs_shell()
@@ -86,24 +83,44 @@ class _Task:
     def restart(self) -> str:
         before = await_process(self.host, self.job, self.allocation.id)
         until(lambda: self.allocation.restart(task=TASK), PATIENCE)
+        return until(lambda: judge_restart(before, self._pids())).value
 
-        def look() -> str | Pending:
-            pids = main_pids(processes_of(self.host, self.job), self.allocation.id)
-            if before in pids:
-                return Pending("the task's old process still runs")
-            return "the task has a new process" if pids else Pending("the task has not started again")
-
-        return until(look)
+    def _pids(self) -> list[int]:
+        return main_pids(processes_of(self.host, self.job), self.allocation.id)
 
     def _needs_shell(self) -> None:
         if not self.has_shell:
             raise Stopped(NotLookedAt("raw_exec or exec, since the probe's image has no shell"))
 
     def _await_output(self, text: str) -> str:
-        def look() -> str | Pending:
-            output = self.allocation.logs()
-            if text in output:
-                return f"the task printed {text!r}"
-            return Pending(f"expected {text!r} in the task's log, found {output[-100:]!r}")
+        return until(lambda: judge_log(self.allocation.logs(), text), PATIENCE).value
 
-        return until(look, PATIENCE)
+
+def judge_log(log: str, text: str) -> Verdict:
+    """Require that a task has printed a text."""
+    if text not in log:
+        return Pending(f"expected {text!r} in the task's log, found {log[-100:]!r}")
+    return Ok(f"the task printed {text!r}")
+
+
+def judge_directory(names: Sequence[str]) -> Verdict:
+    """Require that a listing is that of a task's directory."""
+    if "local" not in names:
+        return Broken(f"expected local in the task's directory, found {', '.join(names) or 'nothing'}")
+    return Ok("it lists the task's directory")
+
+
+def judge_exec(line: str, allocation: str) -> Verdict:
+    """Require that a command has run in the environment of its task."""
+    if line != allocation:
+        return Broken(f"expected a command to print the id of its allocation, found {line!r}")
+    return Ok("a command ran in the task")
+
+
+def judge_restart(old_pid: int, pids: Sequence[int]) -> Verdict:
+    """Require that a new process has replaced a task's old one."""
+    if old_pid in pids:
+        return Pending("the task's old process still runs")
+    if not pids:
+        return Pending("the task has not started again")
+    return Ok("the task has a new process")

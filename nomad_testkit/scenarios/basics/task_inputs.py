@@ -11,7 +11,7 @@ from functools import partial
 from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.checks.probe_tasks import Client
 from nomad_testkit.checks.retries import PATIENCE
-from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.check import NotLookedAt, Verdict
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.faults.changes import delete_data
@@ -22,7 +22,7 @@ from nomad_testkit.jobs.probes import MESSAGE, job_network, pinned_spec, submit
 from nomad_testkit.scenarios.actions.tasks import CLOSED_DIRECTORY
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, until
 from nomad_testkit.scenarios.basics.probing import await_allocation, run_first, service_spec, task_of
-from nomad_testkit.wait import Broken, Pending
+from nomad_testkit.wait import Broken, Ok, Pending
 
 _FILE = "local/conf/value"
 _FIRST_WITH_VARIABLES = "1.4.0"
@@ -119,11 +119,14 @@ def _download(cluster: Cluster, client: Client) -> str:
 
 
 def _expect_file(allocation: Allocation, content: str) -> None:
-    def look() -> Pending | None:
-        found = allocation.read(_FILE).strip()
-        return None if found == content else Pending(f"expected {content!r} in {_FILE}, found {found[:100]!r}")
+    until(lambda: judge_file(allocation.read(_FILE).strip(), content), PATIENCE)
 
-    until(look, PATIENCE)
+
+def judge_file(found: str, content: str) -> Verdict:
+    """Require that a template or an artifact has given a task's file its content."""
+    if found != content:
+        return Pending(f"expected {content!r} in {_FILE}, found {found[:100]!r}")
+    return Ok("it has its content")
 
 
 def _reason(stopped: Stopped) -> str:

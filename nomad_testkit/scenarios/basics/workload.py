@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
 from nomad_testkit.checks.probe_tasks import Client
 from nomad_testkit.checks.retries import PATIENCE
+from nomad_testkit.cluster.check import Verdict
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import AgentApiError, Cause, HostError, JobError
 from nomad_testkit.jobs.allocation import GONE, Allocation
@@ -27,7 +28,7 @@ from nomad_testkit.scenarios.basics.probing import (
     processes_of,
     service_spec,
 )
-from nomad_testkit.wait import Broken, Deadline, Pending
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
 ORPHANED, RESTARTED, LOST = "task-orphaned", "task-restarted", "allocation-lost"
 _REMEDIES = {ORPHANED: remedies.for_orphan, RESTARTED: remedies.for_ended_task, LOST: remedies.for_lost_task}
@@ -54,11 +55,29 @@ def fate(task: Running, status: str, pids: Sequence[int]) -> Broken | None:
     if status in (GONE, "lost", "unknown"):
         state = "no longer known to the servers" if status == GONE else status
         return _failure(LOST, task, f"has an allocation that is {state}")
+    if not pids:
+        return _failure(RESTARTED, task, "has lost its process")
     if task.pid not in pids:
-        return _failure(RESTARTED, task, "was restarted, not adopted" if pids else "has lost its process")
+        return _failure(RESTARTED, task, "was restarted, not adopted")
     if status not in ("running", "pending"):
         return _failure(ORPHANED, task, f"counts as {status}, but its process runs on as an orphan")
     return None
+
+
+def judge_refusal(task: Running, refusal: str, *, is_late: bool) -> Pending | Broken:
+    """Judge a task that has its process, but that its client refuses to signal."""
+    orphan = _failure(ORPHANED, task, f"is an orphan that its client cannot signal ({refusal})")
+    if is_late and _NOT_ADOPTED.search(refusal):
+        return orphan
+    return Pending(orphan.reason, Cause(ORPHANED, task.driver, remedy=_STARTS))
+
+
+def judge_leftovers(drivers: Collection[str], event: str) -> Verdict:
+    """Require that no process outlives an event; `drivers` are those of the tasks that have one."""
+    if not drivers:
+        return Ok("no process is left")
+    causes = tuple(Cause(ORPHANED, driver, remedy=_NOT_STOPPED) for driver in sorted(drivers))
+    return Pending(f"an orphan of the {' and '.join(sorted(drivers))} task outlives {event}", causes)
 
 
 def _failure(kind: str, task: Running, what: str) -> Broken:
@@ -130,16 +149,13 @@ class Workload:
         except AgentApiError as error:
             refusal = " ".join(error.message.split())
         status = task.allocation.status
-        if (
-            failure := fate(task, status, main_pids(processes_of(self.host, self.job), task.allocation.id))
-        ) is not None:
+        failure = fate(task, status, main_pids(processes_of(self.host, self.job), task.allocation.id))
+        if failure is not None:
             return [failure]
-        if refusal:
-            unknown = _failure(ORPHANED, task, f"is an orphan that its client cannot signal ({refusal})")
-            if is_late and _NOT_ADOPTED.search(refusal):
-                return [unknown]
-            return Pending(unknown.reason, Cause(ORPHANED, task.driver, remedy=_STARTS))
-        return []
+        if not refusal:
+            return []
+        verdict = judge_refusal(task, refusal, is_late=is_late)
+        return [verdict] if isinstance(verdict, Broken) else verdict
 
     def forget(self, groups: Sequence[str]) -> None:
         """Give up the tasks of some groups, and let Nomad replace them."""
@@ -150,14 +166,10 @@ class Workload:
     def await_end(self, event: str, within: float = PATIENCE) -> str:
         """Wait until the job has no process on the host. Raises Stopped."""
 
-        def look() -> str | Pending:
-            left = {self._drivers.get(one.allocation, "probe") for one in processes_of(self.host, self.job)}
-            if not left:
-                return "no process is left"
-            causes = tuple(Cause(ORPHANED, driver, remedy=_NOT_STOPPED) for driver in sorted(left))
-            return Pending(f"an orphan of the {' and '.join(sorted(left))} task outlives {event}", causes)
+        def drivers() -> set[str]:
+            return {self._drivers.get(one.allocation, "probe") for one in processes_of(self.host, self.job)}
 
-        return until(look, within)
+        return until(lambda: judge_leftovers(drivers(), event), within).value
 
     def purge(self, within: float = PATIENCE) -> str:
         """Purge the job, and require that its processes end. Raises Stopped, AgentApiError and WaitTimeout."""

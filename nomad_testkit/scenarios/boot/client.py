@@ -42,7 +42,7 @@ from nomad_testkit.scenarios.boot.jobs import run_jobs
 from nomad_testkit.scenarios.boot.launch import virtual_twin
 from nomad_testkit.scenarios.boot.observation import Observation, observe
 from nomad_testkit.scenarios.boot.progress import NO_ADDRESS, BootProgress
-from nomad_testkit.scenarios.reboot.coming_back import Expected, failure_of
+from nomad_testkit.scenarios.reboot.coming_back import expected_of, failure_of
 from nomad_testkit.scenarios.reboot.hosts import client_groups, remove_nodes
 from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -207,11 +207,13 @@ class VirtualClient:
     def reboot(self, within: float) -> None:
         """Reboot it, and require that it is what it was before."""
         cluster, host, before = self.cluster, self._joined_host(), self.progress.boots
-        expected, seconds = Expected.of(cluster, host), self.slowness * max(within, _LEAST_SECONDS)
+        expected, seconds = expected_of(cluster, host), self.slowness * max(within, _LEAST_SECONDS)
 
         def probe() -> Verdict:
             booted = self._booted()
-            return Pending("it shuts down") if self.progress.boots == before and isinstance(booted, Ok) else booted
+            if self.progress.boots == before and isinstance(booted, Ok):
+                return Pending("it shuts down")
+            return booted
 
         with step(cluster, f"reboot {host}", host), self._explained("did not come back from a reboot"):
             as_target(cluster.target).client("ec2").reboot_instances(InstanceIds=[host.instance_id])

@@ -7,7 +7,7 @@ So a silent port is a defect only if a host's firewall cuts off a service, or if
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.listeners import why_refused
@@ -61,38 +61,66 @@ class Calls:
 
 
 @dataclass(frozen=True, slots=True)
-class _Call:
-    caller: Host | None = None
-    why_not: str = ""
-    """Why no other host connects."""
-    is_cut_off: bool = False
-    """Whether a host's firewall is the reason."""
+class Call:
+    """What became of the attempts to connect to one listener."""
+
+    listener: Listener
+    obstacle: str = ""
+    """Why no other host could be expected to connect, such as a security group rule."""
+    errors: Sequence[str] = ()
+    """What the other hosts got."""
+    are_rules_known: bool = True
+    refusal: str = ""
+    """Why its host refuses connections, if that is known."""
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether only a host's firewall can explain the errors. An unknown security group may be closed on purpose."""
+        return bool(self.errors) and self.listener.caller is not None and self.are_rules_known
 
 
-def call_job(
-    cluster: Cluster,
-    job: Job,
-    state: JobState,
-    instances: Sequence[ServiceInstance],
-    required: Collection[str],
-    rules: Callable[[], CloudRules],
-) -> Calls:
-    """Call each port and service once on each host. Raises AgentApiError and HostError."""
-    calls, unreached = Calls(_listeners(cluster, job, state, instances)), set[str]()
-    for listener in calls.listeners:
-        call, names = _call(cluster, listener, rules), listener.names
-        listener.caller = call.caller
+def judge_calls(observed: Sequence[Call], required: Collection[str]) -> Calls:
+    """Judge the calls of a job; `required` are the names of what responded before a change."""
+    calls = Calls([call.listener for call in observed])
+    unreached: set[str] = set()
+    for call in observed:
+        listener, names = call.listener, call.listener.names
         calls.responding.update(names)
-        if not call.why_not:
+        why = _why_silent(call)
+        if not why:
             continue
-        cause = why_refused(cluster, job.nomad, listener.alloc.id) if "refused" in call.why_not else ""
-        why = f"{call.why_not} ({cause})" if cause else call.why_not
+        if call.refusal:
+            why += f" ({call.refusal})"
         calls.silent[names[0]] = why
         unreached.update(names)
         if any(name in required for name in names) or (call.is_cut_off and listener.services):
             calls.defects.append(f"{names[0]} on {listener.alloc.node} does not respond to other hosts: {why}")
-            calls.has_cause |= call.is_cut_off or bool(cause)
+            calls.has_cause |= call.is_cut_off or bool(call.refusal)
     calls.responding -= unreached
+    return calls
+
+
+def _why_silent(call: Call) -> str:
+    if not call.errors:
+        return call.obstacle
+    seen = f"TCP to {call.listener.address}:{call.listener.port} {'; '.join(call.errors)}"
+    if call.listener.caller is None:
+        return seen
+    if call.are_rules_known:
+        return f"{seen}; its own host connects, so see the hosts' firewalls"
+    return f"{seen}; its own host connects, so see the hosts' firewalls and security groups"
+
+
+def call_job(
+    cluster: Cluster, job: Job, state: JobState, instances: Sequence[ServiceInstance], rules: Callable[[], CloudRules]
+) -> list[Call]:
+    """Call each port and service once on each host. Raises AgentApiError and HostError."""
+    calls = []
+    for listener in _listeners(cluster, job, state, instances):
+        call = _call(cluster, listener, rules)
+        if any("refused" in error for error in call.errors):
+            call = replace(call, refusal=why_refused(cluster, job.nomad, listener.alloc.id))
+        calls.append(call)
     return calls
 
 
@@ -113,28 +141,23 @@ def _listeners(cluster: Cluster, job: Job, state: JobState, instances: Sequence[
     return list(found.values())
 
 
-def _call(cluster: Cluster, listener: Listener, rules: Callable[[], CloudRules]) -> _Call:
+def _call(cluster: Cluster, listener: Listener, rules: Callable[[], CloudRules]) -> Call:
     home, address, port = listener.home, listener.address, listener.port
     if home is None or not cluster.has("shell"):
-        return _Call(why_not="a call needs SSH to the hosts")
+        return Call(listener, "a call needs SSH to the hosts")
 
-    def at_home() -> Host | None:
-        return None if connect(home, address, port) else home
+    def called_at_home() -> Listener:
+        return listener if connect(home, address, port) else replace(listener, caller=home)
 
     if is_loopback(address):
-        return _Call(at_home(), f"{address} is a loopback address")
+        return Call(called_at_home(), f"{address} is a loopback address")
     if address not in home.addresses:  # a job may register any address, and only the cluster's own are called
-        return _Call(why_not=f"{address} is no address of its host")
+        return Call(listener, f"{address} is no address of its host")
     if not (others := [host for host in callers(home, [], cluster.hosts) if host in cluster.own_hosts]):
-        return _Call(at_home(), "a call needs a second host")
+        return Call(called_at_home(), "a call needs a second host")
     found = reach(home, port, others, rules(), lambda caller: connect(caller, address, port))
     if found.caller:
-        return _Call(found.caller)
+        return Call(replace(listener, caller=found.caller))
     if found.rule:
-        return _Call(at_home(), found.rule)
-    seen = f"TCP to {address}:{port} {'; '.join(found.errors)}"
-    if not at_home():
-        return _Call(why_not=seen)
-    if not rules().known:  # a security group may be closed on purpose
-        return _Call(home, f"{seen}; its own host connects, so see the hosts' firewalls and security groups")
-    return _Call(home, f"{seen}; its own host connects, so see the hosts' firewalls", is_cut_off=True)
+        return Call(called_at_home(), found.rule)
+    return Call(called_at_home(), errors=found.errors, are_rules_known=rules().known)

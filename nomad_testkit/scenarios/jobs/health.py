@@ -12,6 +12,7 @@ from nomad_testkit.checks.listeners import why_refused
 from nomad_testkit.checks.service_health import REFUSED, ServiceInstance
 from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.jobs.services import group_services, provider_of, services_of
+from nomad_testkit.scenarios.jobs.shortfalls import Unhealthy
 
 if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
@@ -45,6 +46,18 @@ def _in_consul(cluster: Cluster, name: str) -> Iterator[ServiceInstance]:
         yield replace(ServiceInstance.parse(entry, partial(agent_of, entry["Node"])), service=name)
 
 
+def first_unhealthy(
+    cluster: Cluster, job: Job, allocations: Sequence[ParsedAllocation], instances: Sequence[ServiceInstance]
+) -> Unhealthy | None:
+    """Look closer at the first allocation whose services are not healthy, if any. Raises AgentApiError."""
+    for alloc in allocations:
+        if why := why_unhealthy(cluster, job, alloc, instances):
+            status = job.nomad.get(f"/v1/allocation/{alloc.id}").get("DeploymentStatus") or {}
+            count = _count_unhealthy(job, allocations, instances)
+            return Unhealthy(alloc, why, count, is_past_deadline=status.get("Healthy") is False)
+    return None
+
+
 def why_unhealthy(cluster: Cluster, job: Job, alloc: ParsedAllocation, instances: Sequence[ServiceInstance]) -> str:
     """Describe what is wrong with the services of one allocation, given the job's `instances`; empty if nothing is."""
     why = unhealthy(job.spec, alloc.group, [one for one in instances if one.allocation == alloc.id])
@@ -53,7 +66,7 @@ def why_unhealthy(cluster: Cluster, job: Job, alloc: ParsedAllocation, instances
     return why
 
 
-def count_unhealthy(job: Job, allocations: Sequence[ParsedAllocation], instances: Sequence[ServiceInstance]) -> int:
+def _count_unhealthy(job: Job, allocations: Sequence[ParsedAllocation], instances: Sequence[ServiceInstance]) -> int:
     """Count the allocations whose services are not healthy."""
     own = {alloc.id: [one for one in instances if one.allocation == alloc.id] for alloc in allocations}
     return sum(bool(unhealthy(job.spec, alloc.group, own[alloc.id])) for alloc in allocations)
@@ -67,20 +80,30 @@ def unhealthy(spec: Json, group_name: str, instances: Sequence[ServiceInstance])
     group = next(one for one in spec["TaskGroups"] if one["Name"] == group_name)
     lasting = [task for task in group["Tasks"] if (task.get("Lifecycle") or {"Sidecar": True}).get("Sidecar")]
     services = list(group_services(spec, {**group, "Tasks": lasting}))
-    checks = [(check, service) for _, service in services for check in service.get("Checks") or ()]
-    rules = {check.get("Name"): check.get("OnUpdate") or service.get("OnUpdate") for check, service in checks}
-    if failing := [
-        f"check {result}"
-        for instance in instances
-        for result in instance.checks
-        if not result.passes
-        and rules.get(result.name) != "ignore"
-        and (rules.get(result.name), result.state) != ("ignore_warnings", "warning")
-    ]:
+    failing = _failing_checks(services, instances)
+    if failing:
         return "; ".join(failing)
     # Nomad's own discovery does not list a check before its first result, and Consul gets it after its service.
     registered = {instance.service for instance in instances}
-    if missing := sorted({name for name, _ in services if "${" not in name} - registered):
+    missing = sorted({name for name, _ in services if "${" not in name} - registered)
+    if missing:
         return f"the service {', '.join(missing)} is not registered"
-    named = [check for name, service in services if name in registered for check in service.get("Checks") or ()]
-    return "its checks have not run yet" if named and not any(instance.checks for instance in instances) else ""
+    has_checks = any(service.get("Checks") for name, service in services if name in registered)
+    if has_checks and not any(instance.checks for instance in instances):
+        return "its checks have not run yet"
+    return ""
+
+
+def _failing_checks(services: Sequence[tuple[str, Json]], instances: Sequence[ServiceInstance]) -> list[str]:
+    rules = {}
+    for _, service in services:
+        for check in service.get("Checks") or ():
+            rules[check.get("Name")] = check.get("OnUpdate") or service.get("OnUpdate")
+    failing = []
+    for instance in instances:
+        for result in instance.checks:
+            rule = rules.get(result.name)
+            if result.passes or rule == "ignore" or (rule == "ignore_warnings" and result.state == "warning"):
+                continue
+            failing.append(f"check {result}")
+    return failing

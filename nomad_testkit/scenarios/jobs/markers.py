@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
@@ -53,6 +53,36 @@ class Findings:
     failures: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Lost:
+    """A store that no longer has its marker."""
+
+    store: Store
+    could_migrate: bool
+    """Whether Nomad has had a chance to move it."""
+    error: str = ""
+    """What the new client has logged about that."""
+
+
+def judge_data(marked: Set[str], found: Set[str], lost: Sequence[Lost]) -> Findings:
+    """Judge a job's data by the names of the stores that were marked, and of those that it still has."""
+    findings = Findings()
+    for one in lost:
+        store = one.store
+        text = f"{store.alloc.name} on {store.alloc.node} has lost the data in {store.name}"
+        if store.asks_for_migration and one.could_migrate:
+            logged = f"; its client logs: {one.error}" if one.error else ""
+            findings.failures.append(f"{text}, although it asks for migrate{logged}")
+        else:
+            findings.warnings.append(f"{text}{_remedy(store)}")
+    for name in sorted(marked - found):
+        findings.warnings.append(f"whether it has kept the data in {name} is unknown")
+    kept = sorted(found - {one.store.name for one in lost})
+    if kept:
+        findings.notes.append(f"it kept the data in {' and '.join(kept)}")
+    return findings
 
 
 class Markers:
@@ -112,27 +142,20 @@ class Markers:
 
     def look(self, key: tuple[str, str], job: Job, *, were_drained: bool) -> Findings:
         """Look for a job's markers. Unless its hosts `were_drained`, Nomad had no chance to move a disk."""
-        found, marked = Findings(), self._marked.get(key, [])
+        marked = self._marked.get(key, [])
         names, earlier = {store.name for store in marked}, {store.alloc.id for store in marked}
         if not marked:
-            return found
+            return Findings()
         try:
             stores = [store for store in self._stores(job) if store.name in names]
-            lost = {store.name: store for store in stores if not self._has_marker(store)}
+            unmarked = {store.name: store for store in stores if not self._has_marker(store)}
         except (AgentApiError, HostError) as error:
-            found.warnings.append(f"whether it has kept its data is unknown: {error}")
-            return found
-        for store in lost.values():
-            text = f"{store.alloc.name} on {store.alloc.node} has lost the data in {store.name}"
-            if store.asks_for_migration and (were_drained or store.alloc.id in earlier):
-                found.failures.append(f"{text}, although it asks for migrate{_why_not_migrated(store)}")
-            else:
-                found.warnings.append(f"{text}{_remedy(store)}")
-        looked_at = {store.name for store in stores}
-        found.warnings += [f"whether it has kept the data in {name} is unknown" for name in sorted(names - looked_at)]
-        if kept := sorted(looked_at - lost.keys()):
-            found.notes.append(f"it kept the data in {' and '.join(kept)}")
-        return found
+            return Findings(warnings=[f"whether it has kept its data is unknown: {error}"])
+        lost = [
+            Lost(store, were_drained or store.alloc.id in earlier, _migration_error(store))
+            for store in unmarked.values()
+        ]
+        return judge_data(names, {store.name for store in stores}, lost)
 
     def _has_marker(self, store: Store) -> bool:
         self._files.add((store.host, self._file(store)))
@@ -223,10 +246,12 @@ def _remedy(store: Store) -> str:
     return "; only a service with migrate = true takes it to another host"
 
 
-def _why_not_migrated(store: Store) -> str:
-    """Return what the new client has logged about the migration: no event of the allocation has it."""
+def _migration_error(store: Store) -> str:
+    """Return what the new client has logged about a migration: no event of the allocation has it."""
+    if not store.asks_for_migration:
+        return ""
     with suppress(HostError):
         log = store.host.journal(store.host.unit_of("nomad"), lines=2000)
         errors = re.findall(rf"(?:\[WARN\]|\[ERROR\]).*migrat.*alloc_id={store.alloc.id}.*?error=(.*)", log)
-        return f"; its client logs: {errors[-1]}" if errors else ""
+        return str(errors[-1]) if errors else ""
     return ""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Set
 from typing import TYPE_CHECKING
 
 from nomad_testkit.cluster.matching import HostIndex, Listed, gone_ids, host_of
@@ -54,17 +55,22 @@ def known_node_facts(job: Job, state: JobState) -> frozenset[str]:
 
 def losses(cluster: Cluster, job: Job, state: JobState, before: Outcome) -> str:
     """Describe what a job has lost with its clients, and about which Nomad says nothing. Raises AgentApiError."""
-    found = [
-        f"its group {group!r} ran on the hosts of {hosts}, and no longer fits them"
-        for group, hosts in sorted(before.places - places(cluster, state))
-        if cluster.in_groups(hosts)
-    ]
+    left = {(group, hosts) for group, hosts in before.places - places(cluster, state) if cluster.in_groups(hosts)}
     still_used = {fact for group in job.spec["TaskGroups"] for fact in node_facts(job.spec, group)}
-    if had := before.node_facts & still_used:
-        found += [
-            f"${{{fact}}} had a value, but its client no longer has {fact}, so its task gets that text itself"
-            for fact in sorted(had - known_node_facts(job, state))
-        ]
+    unset = before.node_facts & still_used
+    if unset:
+        unset -= known_node_facts(job, state)
+    return judge_losses(left, unset)
+
+
+def judge_losses(left: Set[tuple[str, str]], unset: Set[str]) -> str:
+    """Describe the `places` that a job has left, and the references to its clients that no longer have a value."""
+    found = []
+    for group, hosts in sorted(left):
+        found.append(f"its group {group!r} ran on the hosts of {hosts}, and no longer fits them")
+    for fact in sorted(unset):
+        text = f"${{{fact}}} had a value, but its client no longer has {fact}, so its task gets that text itself"
+        found.append(text)
     return "; ".join(found)
 
 

@@ -22,11 +22,19 @@ def failure_on_new_hosts(cluster: Cluster, job: Job, old_nodes: Collection[str])
         alloc = ParsedAllocation.parse(listed, groups.get(listed["TaskGroup"]))
         if alloc.node_id in old_nodes:
             continue
-        if (listed.get("DeploymentStatus") or {}).get("Healthy") is False:
-            return f"on a new host, {alloc}; it did not become healthy"
-        crashes = alloc.restarts - alloc.intended_exits.restarts - alloc.intended_exits.for_templates
-        if alloc.status == "failed" or crashes >= CRASHES:
-            return f"on a new host, {alloc}"
+        is_unhealthy = (listed.get("DeploymentStatus") or {}).get("Healthy") is False
+        if why := judge_on_new_host(alloc, is_unhealthy=is_unhealthy):
+            return why
     if job.spec["Type"] == "service" and (why := why_no_place(explained_state(cluster, job.nomad, job))):
         return f"it cannot be placed: {why}"
+    return ""
+
+
+def judge_on_new_host(alloc: ParsedAllocation, *, is_unhealthy: bool) -> str:
+    """Describe how an allocation has failed; empty if it has only restarted as its job asks for."""
+    if is_unhealthy:
+        return f"on a new host, {alloc}; it did not become healthy"
+    crashes = alloc.restarts - alloc.intended_exits.restarts - alloc.intended_exits.for_templates
+    if alloc.status == "failed" or crashes >= CRASHES:
+        return f"on a new host, {alloc}"
     return ""

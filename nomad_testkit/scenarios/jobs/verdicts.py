@@ -23,8 +23,9 @@ from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.scenarios.jobs.own_checks import OwnChecks
 from nomad_testkit.scenarios.jobs.placeholders import JobData
-from nomad_testkit.scenarios.jobs.proof import PROGRESS, SETTLE, STARTS, STOPPED, THREADS, Proof, prove
+from nomad_testkit.scenarios.jobs.proof import PROGRESS, SETTLE, STARTS, THREADS, Proof, prove
 from nomad_testkit.scenarios.jobs.rows import Row, in_waves, require_none_failed, require_share_judged
+from nomad_testkit.scenarios.jobs.shortfalls import STOPPED
 from nomad_testkit.scenarios.jobs.sources import JobFile, refusal
 from nomad_testkit.scenarios.jobs.submission import Submission
 

@@ -50,9 +50,7 @@ def changes(before: Starts, after: Starts) -> Iterator[Change]:
             was, now = were.get(setting), are.get(setting)
             if was == now or _essence(was, old) == _essence(now, new):
                 continue
-            fresh = _words(now or "") - _words(was or "")
-            if was is None and not now:  # a switch
-                fresh = _words(setting)
+            fresh = _fresh_words(setting, was, now)
             if was is not None and before.of_manager.get(setting) == was != after.of_manager.get(setting):
                 counts = True
             elif fresh:
@@ -63,10 +61,28 @@ def changes(before: Starts, after: Starts) -> Iterator[Change]:
                 is_configured = _have(sources, gone) and _is_named(setting, sources)
                 counts = is_configured or (bool(late) and not is_peer)
             if counts:
-                file = next((one.path for one in late if fresh and _have([one], fresh)), "")
-                program = new.environment.get("SUPERVISOR_PROCESS_NAME")
-                service = f"{safe_key(program)} in {unit}" if program else unit
-                yield Change(general(service), _shown(setting, new), _how(setting, was, now), file)
+                late_file = _file_with(fresh, late)
+                yield Change(_service(unit, new), _shown(setting, new), _how(setting, was, now), late_file)
+
+
+def _fresh_words(setting: str, was: str | None, now: str | None) -> set[str]:
+    if was is None and not now:  # a switch
+        return _words(setting)
+    return _words(now or "") - _words(was or "")
+
+
+def _service(unit: str, process: Process) -> str:
+    program = process.environment.get("SUPERVISOR_PROCESS_NAME")
+    if program:
+        return general(f"{safe_key(program)} in {unit}")
+    return general(unit)
+
+
+def _file_with(words: set[str], sources: Sequence[Source]) -> str:
+    for source in sources:
+        if words and _have([source], words):
+            return source.path
+    return ""
 
 
 def is_starting(before: Starts, after: Starts) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from typing import Any
 
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.checks.host_state import lasting_abilities, node_of
@@ -21,7 +22,8 @@ from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.faults.scaling import group_with
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.operations.rollout.replacement import Replacer, in_order
-from nomad_testkit.scenarios.reboot.coming_back import Expected, failure_of, token_failure
+from nomad_testkit.scenarios.reboot.coming_back import expected_of, failure_of, token_failure
+from nomad_testkit.scenarios.reboot.expected import Expected
 from nomad_testkit.wait import Broken, Ok, causes_in
 
 CLIENTS_A_GROUP = 2
@@ -97,7 +99,7 @@ def _reboot(cluster: Cluster, hosts: Sequence[Host], within: float) -> None:
     """Reboot those of some hosts that work, and raise CheckFailed for them and for the others."""
     broken = _failures(cluster, dict.fromkeys(hosts, Expected(frozenset())), within)
     failures = {f"{host} is broken before its reboot": why for host, why in broken.items()}
-    before = {host: Expected.of(cluster, host) for host in hosts if broken[host] is None}
+    before = {host: expected_of(cluster, host) for host in hosts if broken[host] is None}
     try:
         with Repairs() as repairs:
             for host in (host for host in before if host in cluster.nomad_clients):
@@ -130,18 +132,26 @@ def _raise(failures: Mapping[str, Broken | None]) -> None:
 
 def irreplaceable(cluster: Cluster, client: Host) -> str:
     """Return why no successor of a client can be launched; empty if one can. Raises AWS_ERRORS."""
-    if not (group := group_with(cluster, client)):
-        return "it has no auto scaling group"
-    if stopped := {one["ProcessName"] for one in group.get("SuspendedProcesses", ())} & {"Launch", "Terminate"}:
-        return f"its auto scaling group has suspended {' and '.join(sorted(stopped))}"
-    if any(member.get("WeightedCapacity", "1") != "1" for member in group["Instances"]):
-        return "its auto scaling group counts weights, not hosts"
+    if why := why_no_launch(group_with(cluster, client)):
+        return why
     if cluster.secrets is not None and not cluster.secrets.can_equip_hosts:
         return "only the process that deployed the cluster can issue certificates for a new host"
     if down := [
         host.name for host in all_servers(cluster) if not isinstance(response_of(cluster, nodes_of(cluster), host), Ok)
     ]:
         return f"the server {', '.join(down)} is down"
+    return ""
+
+
+def why_no_launch(group: Mapping[str, Any] | None) -> str:
+    """Return why an auto scaling group cannot replace one host by another; empty if it can."""
+    if not group:
+        return "it has no auto scaling group"
+    suspended = {one["ProcessName"] for one in group.get("SuspendedProcesses", ())} & {"Launch", "Terminate"}
+    if suspended:
+        return f"its auto scaling group has suspended {' and '.join(sorted(suspended))}"
+    if any(member.get("WeightedCapacity", "1") != "1" for member in group["Instances"]):
+        return "its auto scaling group counts weights, not hosts"
     return ""
 
 

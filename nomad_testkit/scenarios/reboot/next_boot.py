@@ -51,7 +51,9 @@ def _changes_on(cluster: Cluster, host: Host) -> list[Change]:
     def look(before: Starts) -> list[Change] | Pending:
         after = read_starts(host, before)
         found = list(changes(before, after))
-        return Pending("") if (found or is_starting(before, after)) and not grace.passed else found
+        if (found or is_starting(before, after)) and not grace.passed:
+            return Pending("")
+        return found
 
     found = settled(lambda: look(before)) if before else None
     if isinstance(found, list):

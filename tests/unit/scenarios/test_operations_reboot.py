@@ -7,6 +7,7 @@ import pytest
 
 from nomad_testkit.cluster import agent_failure
 from nomad_testkit.scenarios.reboot import coming_back
+from nomad_testkit.scenarios.reboot.expected import Expected
 from nomad_testkit.scenarios.reboot.hosts import spared
 from nomad_testkit.wait import Broken
 
@@ -42,6 +43,6 @@ def test_an_agent_does_not_start_whenever_systemd_gives_it_up(
     monkeypatch.setattr(coming_back, "response_of", lambda *_: Broken("consul is failed"))
     monkeypatch.setattr(agent_failure, "last_errors", lambda *_: ["raft.db: permission denied"])
     host.journal.return_value = ""
-    said = coming_back.failure_of(cluster, host, coming_back.Expected(frozenset()), within=600)
+    said = coming_back.failure_of(cluster, host, Expected(frozenset()), within=600)
     assert said == Broken("consul does not start: raft.db: permission denied")
     assert [cause.key for cause in said.causes] == [("agent-failed", "consul: permission denied")]

@@ -1,0 +1,137 @@
+"""Judge one look at a job: what keeps it from working, and whether that may still pass. Nothing here does I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from nomad_testkit.checks.scheduling import why_no_place
+from nomad_testkit.cluster.check import seen_in
+from nomad_testkit.scenarios.jobs import pages
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, State
+from nomad_testkit.wait import Broken, Pending
+
+if TYPE_CHECKING:
+    from nomad_testkit.checks.allocations import ParsedAllocation
+    from nomad_testkit.checks.job_state import JobState
+    from nomad_testkit.scenarios.jobs.calls import Calls
+
+STOPPED = "something other than the test has stopped it"
+_NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")
+_NO_DOWNLOAD = re.compile(r"Failed to pull|Failed Artifact Download")
+
+
+@dataclass(frozen=True, slots=True)
+class Shortfall:
+    """Why a job does not work yet."""
+
+    seen: str
+    state: State = FAILS
+    """Its outcome, if it stays so."""
+    is_up: bool = False
+    """Whether its settling time goes on."""
+    is_stuck: bool = False
+    """Whether it looks beyond repair."""
+    is_given_up: bool = False
+    """Whether Nomad has given up, so that no grace can help."""
+    is_lacking: bool = False
+    """Whether it needs something that the test may be able to provide."""
+    extent: int = 1
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Unhealthy:
+    """The first allocation of a job whose services are not healthy."""
+
+    alloc: ParsedAllocation
+    why: str
+    count: int
+    """Of all such allocations."""
+    is_past_deadline: bool
+    """Whether its deployment calls it unhealthy. The job's own healthy_deadline says how slowly it may start."""
+
+
+def unfinished(state: JobState) -> list[ParsedAllocation]:
+    """List the allocations of the job's version that should run, and have not completed."""
+    current = [alloc for alloc in state.allocations if alloc.version == state.version]
+    return [alloc for alloc in current if alloc.desired == "run" and not alloc.complete]
+
+
+def runs_quietly(state: JobState, verdict: Pending | Broken) -> bool:
+    """Return whether a batch job that has not completed runs without any trouble."""
+    allocations = unfinished(state)
+    if isinstance(verdict, Broken) or not allocations:
+        return False
+    return all(alloc.running and not alloc.troubled for alloc in allocations)
+
+
+def judge_absence(state: JobState, verdict: Pending | Broken, *, has_worked: bool, is_embedded: bool) -> Shortfall:
+    """Judge a job whose allocations do not all run, or have not all completed."""
+    seen, is_broken = seen_in(verdict), isinstance(verdict, Broken)
+    if not has_worked:  # else the cluster is no excuse
+        if _is_lacking(state, seen, is_embedded=is_embedded):
+            return Shortfall(seen, NOT_JUDGED, is_stuck=True, is_lacking=True)
+        if state.is_stopped:
+            return Shortfall(STOPPED, NOT_JUDGED, is_stuck=True)
+        if why_no_place(state):
+            return Shortfall(seen, NOT_JUDGED, is_stuck=is_broken)
+    if is_broken and state.status == "dead" and unfinished(state):
+        return Shortfall(seen, is_stuck=True, is_given_up=True)
+    return Shortfall(seen, is_stuck=is_broken or _has_failed_for_good(state))
+
+
+def _is_lacking(state: JobState, seen: str, *, is_embedded: bool) -> bool:
+    """Return whether the job needs data, a download or a feature that the test's cluster does not have."""
+    if any(alloc.hits_embedded_limit for alloc in state.allocations if alloc.version == state.version):
+        return True
+    if _NO_DATA.search(seen):
+        return True
+    return is_embedded and bool(_NO_DOWNLOAD.search(seen))
+
+
+def _has_failed_for_good(state: JobState) -> bool:
+    """Return whether it is a system job with a failed allocation, which Nomad does not replace."""
+    if not state.everywhere or state.why_pending():
+        return False
+    return any(alloc.status == "failed" for alloc in unfinished(state))
+
+
+def judge_health(found: Unhealthy) -> Shortfall:
+    """Judge a job that runs, and has a service that is not healthy."""
+    alloc = found.alloc
+    return Shortfall(
+        f"{alloc.name} on {alloc.node}: {found.why}",
+        is_up=bool(alloc.intended_exits.restarts),  # after each of those its checks fail for a moment
+        is_stuck=found.is_past_deadline,
+        extent=found.count,
+        reason=found.why,
+    )
+
+
+def judge_settling(state: JobState, seconds: float, window: float) -> Shortfall | None:
+    """Require that a healthy job has been up for the whole of its settling time."""
+    if seconds >= window:
+        return None
+    seen = f"up for {seconds:.0f} of {window:g} s"
+    for alloc in state.running:
+        if alloc.troubled:
+            return Shortfall(f"{seen}; {alloc}", is_up=True)
+    return Shortfall(seen, is_up=True)
+
+
+def judge_ports(calls: Calls) -> Shortfall | None:
+    """Require that no port of a job has a defect."""
+    if not calls.defects:
+        return None
+    return Shortfall("; ".join(calls.defects[:2]), is_up=True, is_stuck=calls.has_cause, extent=len(calls.defects))
+
+
+def judge_pages(before: Mapping[str, pages.Answers], now: Mapping[str, pages.Answers]) -> Shortfall | None:
+    """Require that the pages which responded before a change still do."""
+    fallen = list(pages.fallen(before, now))
+    if not fallen:
+        return None
+    return Shortfall("; ".join(fallen[:2]), is_up=True, is_stuck=True)
