@@ -75,9 +75,11 @@ def compare(old: Record, new: Record) -> Comparison:
     old, new = without_log_text(old), without_log_text(new)
     partners = partners_of(old, new)
     gone = sorted(old.groups.keys() - partners.values() - {SUITES})
-    differences = [Difference(name, "hosts", "the group", True, None, is_loss=True) for name in gone]
+    differences, not_compared = [], []
+    for name in gone:
+        differences.append(Difference(name, "hosts", "the group", True, None, is_loss=True))
+        not_compared.append(f"the group {name}: tonight's cluster does not have it")
     added = sorted(new.groups.keys() - partners.keys() - {SUITES})
-    not_compared = [f"the group {name}: tonight's cluster does not have it" for name in gone]
     not_compared += [f"the group {name}: the baseline does not have it" for name in added]
     is_resized = any(new.groups[name].hosts != old.groups[partner].hosts for name, partner in partners.items())
     of_new_groups = {key for name in added for key in new.groups[name].sections.get(FINDINGS, {})}

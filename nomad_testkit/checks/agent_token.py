@@ -58,7 +58,9 @@ def is_accepted(host: Host) -> bool:
     def probe() -> Ok[bool] | Pending:
         now, running = _clock(host), host.unit_state("consul").active_seconds
         verdict = judge_token(logged(host, "consul"), now=now, running=running, since=since)
-        return Pending("consul has not used its token again") if verdict is None else Ok(verdict)
+        if verdict is None:
+            return Pending("consul has not used its token again")
+        return Ok(verdict)
 
     deadline = Deadline.after(2 * _REFUSAL_SECONDS)
     try:

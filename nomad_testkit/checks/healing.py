@@ -229,7 +229,9 @@ class RunsElsewhere(JobCheck):
                 if alloc.running and alloc.node in self.lost
             }
         )
-        return Pending("; ".join(there)) if there and not isinstance(running, Broken) else running
+        if there and not isinstance(running, Broken):
+            return Pending("; ".join(there))
+        return running
 
 
 _MOST_TROUBLES = 5
@@ -289,7 +291,9 @@ class SameNodes(Check[NodeIds]):
         wrong = [f"{name} is {agent} node {now or 'none'}, and was {was}" for name, agent, was, now in changed]
         # A node may not have registered again yet, but an agent with a new id never returns to its old one.
         if wrong:
-            return Broken("; ".join(wrong)) if all(now for *_, now in changed) else Pending("; ".join(wrong))
+            if all(now for *_, now in changed):
+                return Broken("; ".join(wrong))
+            return Pending("; ".join(wrong))
         return Ok(f"{len(self.hosts)} hosts have the same node ids as before")
 
 

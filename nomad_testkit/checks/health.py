@@ -73,7 +73,9 @@ class AutopilotHealthy(PerAgentCheck[AgentView[dict[str, Any]]]):
     def judge_one(self, view: AgentView[dict[str, Any]]) -> Verdict:
         wrong = merged(view.answers, lambda answer: _unhealthy(view.agent, len(view.answers), answer, view.non_voters))
         others = f", without a vote: {', '.join(sorted(view.non_voters))}" if view.non_voters else ""
-        return Pending("; ".join(wrong)) if wrong else Ok(f"{view.agent} autopilot is healthy{others}")
+        if wrong:
+            return Pending("; ".join(wrong))
+        return Ok(f"{view.agent} autopilot is healthy{others}")
 
 
 def _behind(agent: AgentName, answer: Mapping[str, Any]) -> Iterator[str]:
@@ -107,8 +109,10 @@ class HealthyServers(AutopilotHealthy):
 
     def judge_one(self, view: AgentView[dict[str, Any]]) -> Verdict:
         behind = merged(view.answers, lambda answer: _behind(view.agent, answer))
-        level = Ok(f"{view.agent} servers are level with their leader")
-        return all_of([super().judge_one(view), Pending("; ".join(behind)) if behind else level])
+        level: Verdict = Ok(f"{view.agent} servers are level with their leader")
+        if behind:
+            level = Pending("; ".join(behind))
+        return all_of([super().judge_one(view), level])
 
 
 def members_of(host: Host, agent: AgentName, hosts: HostIndex, only: Container[str] | None) -> dict[str, str]:
@@ -207,4 +211,6 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
             return [f"{view.agent} members: {', '.join(issues)}"] if issues else []
 
         wrong = merged(view.answers, faults)
-        return Pending("; ".join(wrong)) if wrong else Ok(f"{len(expected)} {view.agent} members are alive")
+        if wrong:
+            return Pending("; ".join(wrong))
+        return Ok(f"{len(expected)} {view.agent} members are alive")

@@ -75,7 +75,9 @@ def observe_raft(cluster: ClusterView, agent: AgentName) -> RaftView:
     def probe() -> Ok[None] | Pending:
         nonlocal view
         view = look()
-        return Pending("several leaders") if len(_leading(view)) > 1 else Ok(None)
+        if len(_leading(view)) > 1:
+            return Pending("several leaders")
+        return Ok(None)
 
     if len(_leading(view)) > 1:
         with suppress(WaitTimeout):
@@ -143,7 +145,9 @@ def _sees(view: RaftView, answer: Answer[tuple[str, ...]]) -> str:
 def out_of_date(view: RaftView) -> Pending | None:
     """Reject the peers that a server without a leader lists: nobody tells it of changes."""
     alone = [answer.host for answer in view.leader if not answer.value]
-    return Pending(f"no {view.agent} leader on {_list(alone)}, so their peers may be out of date") if alone else None
+    if alone:
+        return Pending(f"no {view.agent} leader on {_list(alone)}, so their peers may be out of date")
+    return None
 
 
 def _list(some: Sequence[HostRef]) -> str:
@@ -296,4 +300,6 @@ class BootstrapExpectAgrees(PerAgentCheck[BootstrapView]):
         kind = "differs between servers" if differs else f"is not the number of servers, {count}"
         text = f"{view.agent}'s bootstrap_expect {kind}: {said}"
         cause = Cause("bootstrap-expect", view.agent, remedy="set bootstrap_expect to the number of servers on each")
-        return Pending(text) if view.hosts_missing and not differs else Broken(text, cause)
+        if view.hosts_missing and not differs:
+            return Pending(text)
+        return Broken(text, cause)

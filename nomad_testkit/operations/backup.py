@@ -151,7 +151,9 @@ def _purge(cluster: Cluster, own: Set[str]) -> Ok[None] | Pending:
     nodes = {str(node["ID"]): Listed.of(node) for node in cluster.nomad.nodes()}
     for node in nodes.keys() - own:
         cluster.nomad.put(f"/v1/node/{node}/purge", None)
-    return Ok(None) if nodes.keys() == own else Pending(f"it knows {', '.join(map(str, nodes.values())) or 'none'}")
+    if nodes.keys() == own:
+        return Ok(None)
+    return Pending(f"it knows {', '.join(map(str, nodes.values())) or 'none'}")
 
 
 @pending_on(AgentApiError)

@@ -30,7 +30,9 @@ def equipped(cluster: Cluster) -> Ok[None] | Pending:
     """Return whether all hosts have what a fixture such as `nomad_vault` has given the earlier ones."""
     equipper = _EQUIPPING.get(cluster.run_id)
     waits = equipper.waits() if equipper else []
-    return Pending("; ".join(waits)) if waits else Ok(None)
+    if waits:
+        return Pending("; ".join(waits))
+    return Ok(None)
 
 
 class Equipper:
@@ -105,8 +107,13 @@ class Equipper:
     def _equip(self, host: Host) -> None:
         early = self._retried(host, lambda: self._before_start(host))
         self._retried(host, lambda: self._after_start(host, early))
-        self._retried(host, lambda: Pending(why) if (why := self._lacks(host)) else Ok(""))
+        self._retried(host, lambda: self._has_all(host))
         self._waits[host.instance_id] = ""
+
+    def _has_all(self, host: Host) -> Ok[str] | Pending:
+        if why := self._lacks(host):
+            return Pending(why)
+        return Ok("")
 
     def _retried(self, host: Host, attempt: Callable[[], Ok[str] | Pending]) -> str:
         """Repeat a step as long as its host runs; whoever waits for the host has the deadline."""

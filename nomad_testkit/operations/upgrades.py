@@ -196,4 +196,6 @@ def _answer(agent: Agent, host: Host) -> Ok[None] | Pending | Broken:
         version = host.api(agent.name).version()
     except AgentApiError as error:
         return Pending(f"{state}; {error}")
-    return Ok(None) if version == agent.version else Pending(f"it is {version}")
+    if version == agent.version:
+        return Ok(None)
+    return Pending(f"it is {version}")

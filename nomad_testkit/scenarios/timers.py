@@ -47,7 +47,9 @@ def _run(host: Host, service: str) -> str:
     def probe() -> Ok[str] | Pending:
         shown = unit_properties(host, service, "Job", "SubState", "Result", "ExecMainStatus", "ConditionResult")
         ending = how_it_ended(shown)
-        return Pending(ending) if ending == RUNS_ON else Ok(ending)
+        if ending == RUNS_ON:
+            return Pending(ending)
+        return Ok(ending)
 
     try:
         if host.run(f"systemctl restart --no-block -- {unit}", sudo=True, check=False).status:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import CONFIGURATION, FILES, JOB_SPECS, OBSERVATION, ROLE, Group, kind_of
+from nomad_testkit.baseline.record import CONFIGURATION, FILES, JOB_SPECS, OBSERVATION, ROLE, Facts, Group, kind_of
 from nomad_testkit.baseline.views.cloud import EGRESS, INGRESS
 from nomad_testkit.baseline.views.delta import Delta, unequal
 from nomad_testkit.baseline.views.equipment import compare_equipment
@@ -31,7 +31,8 @@ def compare_view(
             found = _of_group(view, _with_peers(old[partners[name]], partners), group)
         else:
             found = _of_new_group(view, old, group)
-        yield from (Difference(name, section, **delta._asdict()) for section, delta in found)
+        for section, delta in found:
+            yield Difference(name, section, **delta._asdict())
 
 
 def _of_group(view: str, old: Group, new: Group) -> Iterator[tuple[str, Delta]]:
@@ -54,10 +55,15 @@ def _of_group(view: str, old: Group, new: Group) -> Iterator[tuple[str, Delta]]:
     yield from ((MODES, delta) for delta in changed_modes(old, new, told))
 
 
+def _compare_leaks(before: Facts, now: Facts) -> Iterator[Delta]:
+    for key, was, value in unequal(before, now):
+        yield Delta(key, was, value, was is None)
+
+
 def _of_section(view: str, section: str, old: Group, new: Group) -> Iterable[Delta]:
     before, now = old.sections[section], new.sections[section]
     if section == LEAKS:
-        return [Delta(key, was, value, was is None) for key, was, value in unequal(before, now)]
+        return _compare_leaks(before, now)
     if view == FILES:
         return compare_files(section, old, new)
     if kind_of(section) in (INGRESS, EGRESS):

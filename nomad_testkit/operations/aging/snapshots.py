@@ -75,7 +75,9 @@ def advance_index(cluster: Cluster, agent: AgentName) -> bool:
         nonlocal before
         snapshot = with_index(once_started(leader.api(agent).save_snapshot), OLD_INDEX) if last() == before else None
         earlier, before = before, last()
-        return Ok(snapshot) if snapshot and earlier == before else Pending(f"its log has grown to {before}")
+        if snapshot and earlier == before:
+            return Ok(snapshot)
+        return Pending(f"its log has grown to {before}")
 
     if last() >= OLD_INDEX:
         return True

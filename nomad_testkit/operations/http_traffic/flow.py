@@ -120,7 +120,9 @@ class Traffic:
             if self._failures or self._stopping.is_set():
                 return Broken(next(iter(self._failures), "the traffic has stopped"))
             ended = sum(attempt.began >= since for attempt in self._results.measured)
-            return Ok(None) if ended >= requests else Pending(f"{ended} have ended")
+            if ended >= requests:
+                return Ok(None)
+            return Pending(f"{ended} have ended")
 
         wait_until(f"{requests} requests to {self.service}", probe, deadline=Deadline.after(within))
 
@@ -291,7 +293,9 @@ class Traffic:
         # A host may still drain itself while it shuts down.
         leaving = {one.instance_id for one in self._cluster.stopped if one.state in ("shutting-down", "stopping")}
         waiting = [one.host for one in self._results.undrained if one.instance_id in leaving]
-        return Pending(f"{waiting[0]} is shutting down") if waiting else Ok(None)
+        if waiting:
+            return Pending(f"{waiting[0]} is shutting down")
+        return Ok(None)
 
     def _name(self, instance_id: str) -> str:
         name = self._cluster.names.get(instance_id, instance_id)

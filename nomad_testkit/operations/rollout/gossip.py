@@ -68,7 +68,9 @@ class Gossip:
     def _await(self, verb: str, remaining: Callable[[], list[_Member]], interval: float, tolerated: int = 0) -> None:
         def probe() -> Ok[None] | Pending:
             hosts = sorted({member.host for member in remaining()})
-            return Pending(", ".join(hosts)) if len(hosts) > tolerated else Ok(None)
+            if len(hosts) > tolerated:
+                return Pending(", ".join(hosts))
+            return Ok(None)
 
         if self._cluster.former_hosts and isinstance(waits := probe(), Pending):
             with step(self._cluster, f"wait for gossip to {verb} {waits.seen}"), suppress(WaitTimeout):

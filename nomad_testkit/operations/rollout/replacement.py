@@ -226,7 +226,9 @@ class KeepsRunning(AllocationsRunning):
     def judge(self, observed: JobView) -> Verdict:
         verdict, state = super().judge(observed), observed.answers[0].value
         young = [str(one) for one in state.running if 0 <= state.asked_at - one.started_at < STEADY_SECONDS]
-        return Pending(f"only just started: {'; '.join(young)}") if young and isinstance(verdict, Ok) else verdict
+        if young and isinstance(verdict, Ok):
+            return Pending(f"only just started: {'; '.join(young)}")
+        return verdict
 
 
 def _warn_of_versions(cluster: Cluster, old: Host, new: Iterable[Host]) -> None:

@@ -92,7 +92,9 @@ class Trial:
             waited = time.monotonic() - started
             seen = look(self.route)
             obstacle = diagnose(self.balancer, self.route, seen, self.services.ports) or self._other_status(seen)
-            return Pending(obstacle.cause) if obstacle and waited < self.patience(obstacle) else (seen, obstacle)
+            if obstacle and waited < self.patience(obstacle):
+                return Pending(obstacle.cause)
+            return (seen, obstacle)
 
         try:
             last = settled(probe, within=self._time_to_rise + 2 * PATIENCE)
