@@ -1,7 +1,8 @@
 """Each failure keeps the id and the values that an earlier release gave it, since users' acceptances hold both.
 
 Two files of each release pin them. `failures.toml` accepts what the release made of the inputs in `release_failures`.
-`wording.json` has the texts of all its other failures, as `release_wording` reads them from the source.
+`wording.json` has the texts of the failures that neither that nor tests/unit/test_detectors.py produces, as
+`release_wording` reads them from the source.
 """
 
 import json
@@ -160,8 +161,7 @@ def test_the_wording_and_the_kinds_of_failures_stay() -> None:
     assert not changed, "\n".join([*changed, WHAT_TO_DO, advice])
     assert not kinds - known, (
         f"These kinds of failures are new: {sorted(kinds - known)}. Their ids and values are final once they are "
-        "released. Add each to tests/releases/new_kinds.txt and, if code computes its values, a case to "
-        "tests/support/release_failures.py."
+        "released. Add each to tests/releases/new_kinds.txt, and a case to tests/support/detectors."
     )
 
 

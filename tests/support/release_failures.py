@@ -113,7 +113,7 @@ def recorded_checks() -> Cases:
 
 
 def findings() -> Cases:
-    """The rules' own sentences are among the pinned wording; these show what becomes of a sentence."""
+    """tests/support/detectors has the rules' own sentences; these show what becomes of a sentence."""
 
     def results(ids: Iterable[str], text: str) -> list[Result]:
         report = Report(tuple(Finding(one, "error", ("clients-1",), text, "Fix it.") for one in ids))

@@ -1,7 +1,8 @@
 """Read from the package's source the texts that an acceptance may hold, and the kinds of failures.
 
-There are too many checks, rules and errors to make each one fail. So this takes each text from which their sentences
-are built, with ``{}`` for what is filled in. It takes too many rather than too few.
+This is for the directories in which no test makes each failure happen. It takes each text from which their sentences
+are built, with ``{}`` for what is filled in, and too many rather than too few. Once tests/support/detectors produces
+all failures of a directory, add it to `PRODUCED`.
 
 `archive_release` runs it with the release, and stores what it prints as ``wording.json``.
 """
@@ -19,8 +20,12 @@ from typing import Any
 import nomad_testkit
 from nomad_testkit import errors
 
+PRODUCED = ("audit/", "scenarios/actions/", "scenarios/basics/", "scenarios/reboot/")
+"""The failures of these are pinned as they are produced, so their texts are not."""
+_OF_DOCTOR = ("targets/embedded/requirements.py",)
+"""Only `doctor` prints these texts, and it stores nothing."""
 _JUDGING = (
-    *("audit/", "baseline/", "checks/", "cluster/", "faults/", "jobs/", "operations/", "results/", "scenarios/"),
+    *("baseline/", "checks/", "cluster/", "faults/", "jobs/", "operations/", "results/", "scenarios/"),
     "suite/",
     *(f"amis/inspection/{name}.py" for name in ("baked_in", "boot", "configuration", "contents", "defects")),
 )
@@ -88,12 +93,16 @@ def lost_texts(pins: Mapping[str, Any], today: Mapping[str, list[str]]) -> Itera
     """Yield each pinned text that has left its file for no other: the file, the text, and the copies that are gone."""
     counts = Counter(chain.from_iterable(today.values()))
     for file, texts in pins["texts"].items():
+        if file.startswith((*PRODUCED, *_OF_DOCTOR)):
+            continue
         for text in Counter(texts) - Counter(today.get(file, ())):
             if (gone := pins["copies"].get(text, 1) - counts[text]) > 0:
                 yield file, text, gone
 
 
 def _stored_texts(file: str, tree: ast.Module) -> Iterator[str]:
+    if file.startswith((*PRODUCED, *_OF_DOCTOR)):
+        return
     sources = _with_sources(list(_outlets(file, tree)), tree)
     for node, text in _texts(tree):
         if node in sources or (file.startswith(_JUDGING) and not _REMEDY.fullmatch(text)):
