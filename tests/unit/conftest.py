@@ -10,9 +10,10 @@ from socketserver import BaseServer
 from typing import TYPE_CHECKING
 
 import pytest
+from own_events import hidden_from_the_plugin  # noqa: F401
 from own_servers import only_own_servers  # noqa: F401
 
-from nomad_testkit import events, programs, redaction, substitutions
+from nomad_testkit import programs, redaction
 from nomad_testkit.runs.journal import Journal
 
 if TYPE_CHECKING:
@@ -72,18 +73,6 @@ def fresh_machine(_required_programs: Path, tmp_path_factory: pytest.TempPathFac
         patch.setenv("NOMAD_TESTKIT_RELEASES_URL", "http://127.0.0.1:1")  # refused, so no test reaches the real site
         patch.setenv("PATH", str(_required_programs))
         patch.setattr(programs, "_ELSEWHERE", ())
-        yield
-
-
-@pytest.fixture(scope="module", autouse=True)
-def hidden_from_the_plugin() -> Iterator[None]:
-    """Keep this session's own plugin from taking the tests' fakes for clusters to report on.
-
-    It listens as soon as any selected test has a cluster's fixture, and would wait 10 s for each fake host's SSH.
-    """
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(events, "_listeners", [])
-        patch.setattr(substitutions, "_collecting", {})
         yield
 
 
