@@ -58,6 +58,12 @@ def nomad_cluster(
         yield cluster
 
 
+@pytest.fixture
+def other(nomad_cluster: Cluster, old: str, new: str) -> str:
+    """An AMI that the clients do not have: which one they have depends on the tier."""
+    return new if nomad_cluster.clients[0].instance.image_id == old else old
+
+
 def state(cluster: Cluster) -> dict[str, Any]:
     """Return all that a rollout changes for a while."""
     keys = ("MinSize", "MaxSize", "DesiredCapacity", "SuspendedProcesses", "LaunchTemplate")
@@ -140,7 +146,7 @@ def test_nomad_is_upgraded_without_a_lost_request(
 
 
 def test_an_interrupt_leaves_the_groups_as_they_were(
-    nomad_cluster: Cluster, old: str, monkeypatch: pytest.MonkeyPatch
+    nomad_cluster: Cluster, other: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt(*_: object, **__: object) -> None:
         raise KeyboardInterrupt
@@ -148,11 +154,11 @@ def test_an_interrupt_leaves_the_groups_as_they_were(
     before = state(nomad_cluster)
     monkeypatch.setattr("nomad_testkit.operations.joining.HostsJoined", interrupt)  # once the new host has booted
     with pytest.raises(KeyboardInterrupt):
-        roll(nomad_cluster, ami=old, groups=["clients"])
+        roll(nomad_cluster, ami=other, groups=["clients"])
     assert state(nomad_cluster) == before
 
 
-def test_a_rollout_without_a_drain_is_red_and_says_why(nomad_cluster: Cluster, old: str) -> None:
+def test_a_rollout_without_a_drain_is_red_and_says_why(nomad_cluster: Cluster, other: str) -> None:
     for client in nomad_cluster.clients:  # the example's clients would drain themselves
         client.run("sed -i /^ExecStop=/d /etc/systemd/system/nomad.service && systemctl daemon-reload", sudo=True)
     # It ends with the cluster: stopping it would wait until Nomad has missed the terminated clients.
@@ -161,6 +167,6 @@ def test_a_rollout_without_a_drain_is_red_and_says_why(nomad_cluster: Cluster, o
     nomad_cluster.require(ServiceHealthy(job["Name"], 2), within=WITHIN)
     with (
         pytest.raises(CheckFailed, match=r"clients-\d \(i-\w+\) was terminated without a drain while it ran web"),
-        rehearsal(nomad_cluster, ami=old, groups=["clients"], service=job["Name"]),
+        rehearsal(nomad_cluster, ami=other, groups=["clients"], service=job["Name"]),
     ):
-        roll(nomad_cluster, ami=old, groups=["clients"], batch=2, drain=False)
+        roll(nomad_cluster, ami=other, groups=["clients"], batch=2, drain=False)

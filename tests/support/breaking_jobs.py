@@ -46,10 +46,14 @@ job["Affinities"] = [dict(LTarget="$" + "{{node.class}}", RTarget="big", Operand
 plan = json.load(web.urlopen("{API}/job/anchor/plan", json.dumps(dict(Job=job)).encode()))
 assert plan["Annotations"]["DesiredTGUpdates"]["g"]["DestructiveUpdate"], "the job stays where it is"
 """
+_FROM_THE_TABLE = "\n".join(
+    # A machine may really have this speed, but only a measured processor has the second attribute.
+    [constraint("cpu.frequency", 'value = "2500"'), constraint("cpu.usablecompute", 'operator = "is_not_set"')]
+)
 
 UP_TO_1_9 = {
     # 1.7.0: the processor is measured, not looked up by the instance type. A t3.small had 2,500 MHz.
-    "cpu-table": (run("cpu-table", top=constraint("cpu.frequency", 'value = "2500"')), "attr.cpu.frequency"),
+    "cpu-table": (run("cpu-table", top=_FROM_THE_TABLE), "attr.cpu."),
     # 1.7.0: a task with `cores` may use only those.
     "core-isolation": (run("core-isolation", "[ $(nproc) -gt 1 ]").replace("cpu = 20", "cores = 1"), FAILED),
     # 1.7.0: raw_exec enforces the memory limit.
