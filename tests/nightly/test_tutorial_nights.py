@@ -40,13 +40,11 @@ def _have_a_red_night_and_repair(runner: Runner, good_ami: str) -> None:
     edit(runner, TEMPLATE, "      ProtectSystem=strict\n", "")
 
 
-@pytest.mark.parametrize("after_red_night", [False, pytest.param(True, marks=pytest.mark.extensive)])
-def test_a_green_night_follows_one_of_the_last_release(runner: Runner, tmp_path: Path, after_red_night: bool) -> None:
+def test_a_red_and_a_green_night_follow_one_of_the_last_release(runner: Runner, tmp_path: Path) -> None:
     set_up(runner)
     good = night(runner, is_green=True, venv=installed(LAST_RELEASE, tmp_path).programs.parent)
     assert {*warnings(runner)} - {"single-server"} == {*WARNINGS}  # which release 0.8 reports of its own resizing
-    if after_red_night:
-        _have_a_red_night_and_repair(runner, good["ami"])
+    _have_a_red_night_and_repair(runner, good["ami"])
 
     harmless = "echo 'client { reserved { memory = 128 } }' > /etc/nomad.d/reserved.hcl"
     edit(runner, CONFIGURATION, START, f"{harmless}\n    {START}")

@@ -69,11 +69,15 @@ class Suite:
             if status := subprocess.call([sys.executable, *step]):
                 sys.exit(status)
 
+    def options(self, tier: str | None) -> list[str]:
+        """Return the options of pytest that select its tests of a tier."""
+        if tier and len(self.tiers) > 1:
+            return [f"--tier={tier}", *(f"--main={part}" for part in self.main)]
+        return []
+
     def become(self, tier: str | None, arguments: Sequence[str]) -> NoReturn:
         """Replace this process by its session."""
-        command = shlex.split(self.command)
-        if tier and len(self.tiers) > 1:
-            command += [f"--tier={tier}", *(f"--main={part}" for part in self.main)]
+        command = [*shlex.split(self.command), *self.options(tier)]
         if tier == "extensive":
             command += ["-p", "passed_tests", f"--outcomes={OUTCOMES / self.name}.jsonl"]
         if not self.hosts:

@@ -186,7 +186,6 @@ resource "aws_volume_attachment" "new" {
 """
 
 
-@pytest.mark.extensive
 def test_what_a_wrong_table_lets_a_run_adopt_is_never_destroyed(account, tmp_path, monkeypatch, caplog):
     client, run = account.target.client, account.run
     ec2, iam = client("ec2"), client("iam")

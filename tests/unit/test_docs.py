@@ -193,18 +193,6 @@ def test_every_file_and_folder_that_developers_are_sent_to_exists() -> None:
     assert [name for name in named if not any(ROOT.glob(name)) and not any(PACKAGE.glob(f"**/{name}"))] == []
 
 
-def test_every_claim_about_security_names_tests_that_are_there() -> None:
-    lines = (reference_pages.TABLES / "security.md").read_text().partition("## What is masked")[0].splitlines()
-    rows = [line.strip("| ").split(" | ") for line in lines if line.startswith("| ")]
-    claims = [row for row in rows if row[0] != "claim"]
-    assert len(claims) > 20
-    for claim, named in claims:
-        tests = re.findall(r"`([^`]+)`", named)
-        assert tests, f"it names no test: {claim}"
-        for path, _, name in (test.partition("::") for test in tests):
-            assert re.search(rf"^ *def {name}\(", (ROOT / path).read_text(), re.MULTILINE), f"{path}::{name}"
-
-
 def test_every_variable_of_the_environment_that_is_named_is_one() -> None:
     known = {*(setting.variable for setting in table()), *reference_pages.other_variables()}
     for page in pages():

@@ -29,8 +29,6 @@ from nomad_testkit.scenarios.rollout import extra_hosts
 from nomad_testkit.targets.aws.scaling_groups import outdated_settings
 from nomad_testkit.targets.base import OnEc2
 
-pytestmark = pytest.mark.extensive
-
 RUN, NEW, ARM = "nt-20260101-00000a", "ami-0000000000000000b", "ami-0000000000000000c"
 IMAGES = (DEBIAN, replace(DEBIAN, image_id=NEW, name="new"), replace(DEBIAN, image_id=ARM, architecture="arm64"))
 KEPT = ("MinSize", "MaxSize", "DesiredCapacity", "SuspendedProcesses", "VPCZoneIdentifier", "AvailabilityZones")

@@ -12,7 +12,7 @@ from aws_user import ACCOUNT, AMI, REGION, SOURCE
 from mfa_terminal import PROFILE, create_role, with_mfa_code
 from scripted_aws import Call, ec2_error, scripted_aws
 
-pytestmark = [pytest.mark.extensive, pytest.mark.usefixtures("aws_user")]
+pytestmark = pytest.mark.usefixtures("aws_user")
 
 TESTS = """
 import os
@@ -107,6 +107,7 @@ def test_it(torn_down):
 
 
 @pytest.mark.parametrize("target", ["aws", "embedded"])
+@pytest.mark.extensive
 def test_a_teardown_is_waited_for_after_an_interrupt(tmp_path: Path, target: str) -> None:
     (tmp_path / "conftest.py").write_text(
         "from xdist.workermanage import NodeManager\nNodeManager.EXIT_TIMEOUT = 0.1\n"
@@ -120,6 +121,7 @@ def test_a_teardown_is_waited_for_after_an_interrupt(tmp_path: Path, target: str
     assert (tmp_path / "torn-down").exists(), done.stdout
 
 
+@pytest.mark.extensive
 def test_a_worker_ends_its_teardown_after_the_controller_alone_was_interrupted(tmp_path: Path) -> None:
     """As in a night. execnet would end the worker 10 s after it has interrupted it."""
     inner = INTERRUPTED.replace("os.killpg(0,", "os.kill(os.getppid(),").replace("time.sleep(2)", "time.sleep(12)")
