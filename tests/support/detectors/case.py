@@ -97,7 +97,7 @@ def host(name: str = "clients-0", **attributes: Any) -> Any:
 def cluster_of(servers: list[Any], clients: list[Any], lacks: Collection[str] = (), **attributes: Any) -> Any:
     """Return a stub of a colocated cluster, which has all but what it `lacks`."""
     hosts = [*servers, *clients]
-    facts = {"run_id": "nt-1", "agents": ("consul", "nomad"), "hosts": hosts, "own_hosts": hosts, "outputs": {}}
+    facts: Any = {"run_id": "nt-1", "agents": ("consul", "nomad"), "hosts": hosts, "own_hosts": hosts, "outputs": {}}
     facts |= {"consul_servers": servers, "nomad_servers": servers, "clients": clients, "nomad_clients": clients}
     facts |= {"names": {one.instance_id: one.name for one in hosts}, "has": lambda *needs: not {*needs} & {*lacks}}
     return stub(**facts | attributes)

@@ -295,7 +295,7 @@ class Project:
     """A job file, and the outcomes of its proofs in their order."""
 
     def __init__(self, *outcomes: str, lacks: Sequence[str] = (), **options: Any) -> None:
-        self.outcomes = [Outcome(state, f"it {state}", services={"web": None}) for state in outcomes]  # type: ignore[arg-type]
+        self.outcomes = [Outcome(state, f"it {state}", services={"web": None}) for state in outcomes]
         self.file = JobFile(Path("web.nomad.hcl"), spec=SPEC)
         self.cluster = cluster_of([], [], lacks, **{"_lost_quorum.persists.return_value": False})
         self.cluster.nomad.nodes.return_value = [{"ID": "old"}]
