@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from socketserver import BaseServer
 from typing import TYPE_CHECKING
@@ -128,3 +128,14 @@ def run(monkeypatch: pytest.MonkeyPatch, journal: Journal) -> Iterator[RunInAcco
         monkeypatch.setattr(f"{module}.INTERVAL", 0.0)
     with moto_account(monkeypatch) as client:
         yield RunInAccount(client, journal)
+
+
+@pytest.fixture
+def fake(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    """Replace some attributes of a module or an object until the test ends."""
+
+    def replace_attributes(owner: object, **attributes: object) -> None:
+        for name, value in attributes.items():
+            monkeypatch.setattr(owner, name, value)
+
+    return replace_attributes

@@ -6,24 +6,29 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from botocore.exceptions import ClientError
+from detectors.case import stub
 
 from nomad_testkit.cluster.calls import Response
+from nomad_testkit.cluster.missing_rules import Party
 from nomad_testkit.events import CheckEvent, JobEvent
 from nomad_testkit.results.of_events import of_check, of_job
-from nomad_testkit.results.result import PASSED
+from nomad_testkit.results.result import JOB, PASSED, id_of
 from nomad_testkit.results.verdict import Verdict, judge
 from nomad_testkit.scenarios.balancers import verdicts
 from nomad_testkit.scenarios.balancers.diagnosis import Kind, Obstacle, diagnose
 from nomad_testkit.scenarios.balancers.observation import Member, Observation
-from nomad_testkit.scenarios.balancers.routes import CLASSIC, Balancer, HealthCheck, Pool, Route
+from nomad_testkit.scenarios.balancers.routes import CLASSIC, Balancer, HealthCheck, Node, Pool, Route
 from nomad_testkit.scenarios.balancers.services import Services
 from nomad_testkit.scenarios.jobs.sources import JobFile
+from nomad_testkit.wait import deadlines_within
 
 POOL = Pool("web", "HTTP", 80, HealthCheck("HTTP", 80, "/healthz?key=hunter2", seconds=300))
 ROUTE = Route("HTTP", 80, POOL)
 UP = Member(80, True, "clients-0", listens=True, check=Response())
 IDLE = Member(80, False, "clients-1")
 GOOD = Observation([UP, IDLE], direct=Response(200), scheme="http", through=Response(200))
+NO_JOBS = Services()
 
 
 def down(**facts: Any) -> Observation:
@@ -65,6 +70,12 @@ def night(
         (replace(GOOD, is_closed=True), "the balancer's security groups admit nobody", False),
         (replace(GOOD, through=Response(502)), "a request gets 502", False),
         (replace(GOOD, members=[UP, replace(IDLE, is_in_zone=False)]), "hosts are in a zone", False),
+        (replace(GOOD, through=Response(error="reset")), "the listener does not respond", False),
+        (Observation([Member(80, False)]), "the health check HTTP:80/healthz fails on targets outside", False),
+        (down(check=None), "the health check HTTP:80/healthz finds its port closed", False),
+        (Observation([replace(UP, is_healthy=False, is_in_zone=False)]), "hosts are in a zone", False),
+        (down(check=Response(error="reset")), "the health check HTTP:80/healthz gets no response", False),
+        (down(check=Response(400)), "the health check HTTP:80/healthz gets 400", False),
     ],
 )
 def test_a_broken_route_fails_with_its_cause(seen: Observation, cause: str, is_certain: bool) -> None:
@@ -125,9 +136,41 @@ def test_a_route_keeps_its_status(old: int, new: int, cause: str) -> None:
     assert [one.cause.partition(",")[0] for one in failures] == ([cause] if cause else [])
 
 
-def test_on_aws_a_host_is_awaited_for_as_long_as_its_check_takes() -> None:
-    trial = verdicts.Trial("nt-1", Balancer("a", CLASSIC, [ROUTE]), ROUTE, Services(), (), is_embedded=False)
-    assert [trial.patience(Obstacle(kind, "")) for kind in (Kind.RISING, Kind.ABSENT)] == [300 + verdicts.PATIENCE, 0]
+def trial_of(route: Route = ROUTE, services: Services = NO_JOBS, passed: Any = ()) -> verdicts.Trial:
+    balancer = Balancer("a", CLASSIC, [route], [Node("us-east-1a", Party("a", "172.31.0.9"))])
+    return verdicts.Trial("nt-1", balancer, route, services, passed, is_embedded=False)
+
+
+def test_an_obstacle_is_awaited_for_as_long_as_it_may_go_away() -> None:
+    def patience(trial: verdicts.Trial) -> list[float]:
+        return [trial.patience(Obstacle(kind, "")) for kind in (Kind.RISING, Kind.DEFECT, Kind.ABSENT)]
+
+    worked = trial_of(passed=stub(**{"__contains__.return_value": True}))
+    assert patience(trial_of()) == [300 + verdicts.PATIENCE, verdicts.GRACE, 0]
+    assert patience(worked) == [300 + verdicts.PATIENCE, verdicts.GRACE, verdicts.PATIENCE]
+    assert patience(trial_of(services=stub(down_at=lambda *_, **__: ["web"]))) == [0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("route", "seen", "why_not"),
+    [
+        (ROUTE, GOOD, ""),
+        (ROUTE, down(check=Response(404)), "needs hosts that respond"),
+        (ROUTE, ClientError({"Error": {"Code": "AccessDenied"}}, "DescribeTargetHealth"), "cannot be read"),
+        (replace(ROUTE, protocol="UDP"), GOOD, "needs TCP"),
+    ],
+)
+def test_a_trial_that_cannot_conclude_says_why(fake: Any, route: Route, seen: Any, why_not: str) -> None:
+    fake(verdicts, emit=(events := list[CheckEvent]()).append)
+    with deadlines_within(0):
+        assert trial_of(route).run(stub(side_effect=[seen])) == []
+    assert (events[0].held, why_not in events[0].why_not) == (not why_not, True)
+
+
+def test_a_server_error_follows_from_the_job_on_its_port() -> None:
+    file = JobFile(Path("web"), spec={"TaskGroups": [{"Networks": [{"ReservedPorts": [{"Value": 80}]}]}]})
+    services = Services([file], [stub(job="web", file="web", statuses={"GET /": 500})])
+    assert (id_of(JOB, "web") in services.failures_behind(80), services.failures_behind(81)) == (True, [])
 
 
 def test_no_target_in_service_never_counts_as_working() -> None:

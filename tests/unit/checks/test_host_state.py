@@ -1,0 +1,96 @@
+"""What a host has before an action, and so has to have after it."""
+
+from typing import Any
+
+import pytest
+from detectors.case import cluster_of, host, refusal, shell, stub
+
+from nomad_testkit.checks import agent_token, host_state, listeners
+from nomad_testkit.checks.healing import leader_of
+from nomad_testkit.cluster.answers import Unanswered
+from nomad_testkit.cluster.log_lines import messages
+from nomad_testkit.errors import AgentApiError
+
+NODE = {"Status": "ready", "SchedulingEligibility": "eligible", "Attributes": {}, "Drivers": {}}
+
+
+def abilities(*, is_voter: bool = True, node: Any = NODE, in_catalog: bool = True, catalog: Any = ("consul",)) -> Any:
+    server = host("servers-0", rpc_address=lambda _: "172.31.0.5:4647")
+    server.api.return_value.get.return_value = {"Servers": [{"Address": "172.31.0.5:4647", "Voter": is_voter}]}
+    server.api_with.return_value.get.side_effect = [catalog]
+    cluster = cluster_of([server], [server], **{"nomad.node.return_value": node})
+    cluster.consul.node.return_value = in_catalog
+    return host_state.abilities(cluster, server)
+
+
+@pytest.mark.parametrize(
+    ("change", "lost"),
+    [
+        ({"is_voter": False}, "a vote in nomad's Raft"),
+        ({"node": NODE | {"Status": "down"}}, "a ready node in Nomad"),
+        ({"node": NODE | {"SchedulingEligibility": "ineligible"}}, "eligibility for jobs"),
+        ({"in_catalog": False}, "a node in Consul's catalog"),
+        ({"catalog": ()}, "a default token that reads Consul's catalog, as DNS needs"),
+        ({"catalog": refusal(403)}, "a default token that reads Consul's catalog, as DNS needs"),
+        ({}, "an agent token that Consul accepts"),
+    ],
+)
+def test_each_ability_can_be_lost(fake: Any, change: Any, lost: str) -> None:
+    fake(agent_token, seems_accepted=stub(side_effect=[True, bool(change)]))
+    fake(host_state, agents_on=lambda *_: ["consul", "nomad"])
+    assert lost in abilities() - abilities(**change)
+
+
+def test_a_host_owns_its_volumes_mounts_and_services_but_not_those_of_tasks() -> None:
+    client = host(agents={}, run=shell({"/srv/db": "/srv"}))
+    cluster = cluster_of([], [client], **{"nomad.node.return_value": {"HostVolumes": {"db": {"Path": "/srv/db"}}}})
+    cluster.consul.node.return_value = {"Services": {"a": {"Service": "cache"}, "_nomad-task-1": {"Service": "web"}}}
+    assert host_state.belongings(cluster, client) == {"the mount /srv", "the service cache in Consul's catalog"}
+
+
+@pytest.mark.parametrize("is_container", [True, False])
+def test_only_units_that_nothing_starts_on_demand_have_to_stay(fake: Any, is_container: bool) -> None:
+    names = ("app.service", "user@1000.service", "snapd.service")
+    shown = [{"Id": name, "ActiveState": "active", "SubState": "running"} for name in names]
+    fake(host_state, properties_of_units=lambda *_, **__: shown, is_container=lambda _: is_container)
+    staying = [name for name, unit in host_state.units(host()).items() if unit.stays]
+    assert staying == (["app.service"] if is_container else ["app.service", "snapd.service"])
+
+
+@pytest.mark.parametrize(
+    ("log", "running", "expected"),
+    [
+        ([], 5, False),
+        ([], 60, True),
+        ([(990.0, "[WARN] agent: Coordinate update blocked by ACLs")], 60, False),
+        ([(900.0, "[WARN] agent: Coordinate update blocked by ACLs")], 600, True),
+    ],
+)
+def test_a_token_seems_accepted_without_a_recent_refusal(fake: Any, log: Any, running: int, expected: bool) -> None:
+    fake(agent_token, logged=lambda *_: messages(log), _clock=lambda _: 1000.0)
+    assert agent_token.seems_accepted(host(unit_state=lambda _: stub(active_seconds=running))) == expected
+
+
+@pytest.mark.parametrize(("named", "error"), [([], "no nomad server"), (["a", "b"], "name as leader a, b")])
+def test_there_is_no_leader_unless_all_servers_name_one(named: list[str], error: str) -> None:
+    servers = [host(f"servers-{one}", **{"api.return_value.leader.return_value": one}) for one in named]
+    with pytest.raises((Unanswered, AgentApiError), match=error):
+        leader_of(cluster_of(servers, []), "nomad")
+
+
+@pytest.mark.parametrize(
+    ("driver", "routes", "mistakes", "expected"),
+    [
+        ("docker", "Iface", [], "its bridge network is gone"),
+        ("docker", "Iface\neth0", [], "only on 127.0.0.1"),
+        ("exec", "Iface", [], "only on 127.0.0.1"),
+        ("docker", "Iface", ["the port is not mapped"], "the port is not mapped"),
+    ],
+)
+def test_a_refused_connection_is_explained(fake: Any, driver: str, routes: str, mistakes: Any, expected: str) -> None:
+    group = {"Name": "web", "Networks": [{"Mode": "bridge"}], "Tasks": [{"Driver": driver}]}
+    alloc = {"Job": {"TaskGroups": [group]}, "TaskGroup": "web", "NodeID": "n1"}
+    client = host(run=shell({"net/route": routes}))
+    fake(listeners, network_mistakes=lambda _: mistakes, host_of=lambda *_: client, own_hosts=lambda _: [client])
+    fake(listeners, ports_of=stub(), on_loopback_only=lambda *_: ["it listens only on 127.0.0.1"])
+    assert expected in listeners.why_refused(stub(), stub(get=lambda _: alloc, nodes=lambda: [{"ID": "n1"}]), "a1")
