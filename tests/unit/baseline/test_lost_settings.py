@@ -18,6 +18,7 @@ from nomad_testkit.baseline.sources.directives import Directives
 from nomad_testkit.redaction import HIDDEN
 
 KILL, CLASS, IMAGES = "Client.MaxKillTimeout", "Client.NodeClass", "Plugins.docker.Config.gc.0.image"
+VOLUME = "Client.HostVolumes.a."
 
 
 def record(*hosts: HostFacts) -> Record:
@@ -83,6 +84,31 @@ KEY = agent('encrypt = "swordfish"', {"EncryptKey": HIDDEN}, name="consul")
             agent("ports { grpc = 8502 }", {"GRPCPort": 8502, "GRPCAddrs": ["a"]}, name="consul"),
             agent("", {"GRPCPort": -1, "GRPCAddrs": []}, name="consul"),
             "!Consul's ports.grpc is no longer set: 8502 -> -1",
+        ),
+        (
+            agent("", {"Client.Meta.rack": "a"}, "-meta", "rack=a"),
+            agent("", {}),
+            "!meta.rack is no longer set (was a)",
+        ),
+        (
+            agent("", {"Client.Enabled": False, KILL: "10m"}),
+            agent("", {"Client.Enabled": False, KILL: ""}),
+            "max_kill_timeout is no longer set (was 10m)",
+        ),
+        (
+            WEB,
+            agent('client { node_class = "" }', {CLASS: ""}, node={"node_class": ""}),
+            "!node_class is now empty (was web)",
+        ),
+        (
+            agent('client { max_kill_timeout = "10m" }', {KILL: "10m", f"{KILL}HCL": "10m"}),
+            agent("", {KILL: "30s", f"{KILL}HCL": ""}),
+            "!max_kill_timeout is no longer set: 10m -> 30s",
+        ),
+        (
+            agent('client { host_volume "a" { path = "/a" } }', {VOLUME + "Path": "/a", VOLUME + "Name": "a"}),
+            agent("", {}),
+            "!host_volume.a.path is no longer set (was /a)",
         ),
         (KEY, agent('encrypt = ""', {"EncryptKey": HIDDEN}, name="consul"), "!Consul's encrypt is now empty"),
         (KEY, agent("", {"EncryptKey": HIDDEN}, "-encrypt", "other", name="consul"), ""),

@@ -50,6 +50,8 @@ def host(files: Any, packaged: str = "", kernel: str = "") -> Record:
         ({f"{TOOL}-1.2": "a"}, host({f"{TOOL}-1.3": "b"}), ""),
         ({TOOL: SCRIPT}, host({"/usr/local/sbin/tool": "other", TOOL: SCRIPT}), f"it overrides {TOOL}"),
         ({TOOL: SCRIPT}, host({TOOL: (SCRIPT, 777)}), "is now world-writable (0755 -> 0777)"),
+        ({TOOL: (SCRIPT, 777)}, host({TOOL: (SCRIPT, 775)}), ""),
+        ({"/etc/cron.d/a": "@daily root a"}, host({"/etc/cron.d/b": "@daily root b"}), "/etc/cron.d/a is gone"),
         ({SYSCTL: "vm.a = 1"}, host({}), "sysctl vm.a is no longer set (was 1)"),
         ({SYSCTL: "vm.a = 1"}, host({"/etc/sysctl.d/b.conf": "vm/a=2"}), ""),
         ({SYSCTL: "vm.a = 1"}, host({SYSCTL: "vm.a = 1", "/etc/sysctl.d/99.conf": "vm.a=2"}), "by /etc/sysctl.d/99"),

@@ -7,7 +7,7 @@ from recording_host import RecordingHost
 from verdicts import broken, pending
 
 from nomad_testkit.agents.clients.nomad import NomadClient
-from nomad_testkit.checks import Check
+from nomad_testkit.checks import Check, healing
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.healing import (
     Attempt,
@@ -20,7 +20,7 @@ from nomad_testkit.checks.healing import (
     SameNodes,
 )
 from nomad_testkit.checks.scheduling import JobState, JobView
-from nomad_testkit.cluster.check import Answer, HostRef
+from nomad_testkit.cluster.check import Answer, HostRef, seen_in
 from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending
@@ -86,3 +86,10 @@ REFUSED, LEFT = Attempt(False), NodeLeft(True, ("web",), "failed")
 )
 def test_verdicts(check: Check[Any], observed: Any, verdict: object) -> None:
     assert check.judge(observed) == verdict
+
+
+@pytest.mark.parametrize("placement", [Pending("waits for room"), Broken("cannot be placed")])
+def test_a_deployment_without_a_place_fails_only_if_none_can_come(fake: Any, placement: Pending | Broken) -> None:
+    fake(healing, judge_placement=lambda *_, **__: placement, awaits_scheduler=lambda _: False)
+    verdict = SUCCEEDS.judge(deployed("running", "running"))
+    assert (type(verdict), seen_in(placement) in seen_in(verdict)) == (type(placement), True)

@@ -1,15 +1,18 @@
-"""What a host has before an action, and so has to have after it."""
+"""What the checks read from a host before they judge, and how they explain what they have read."""
 
 from typing import Any
 
 import pytest
 from detectors.case import cluster_of, host, refusal, shell, stub
 
-from nomad_testkit.checks import agent_token, host_state, listeners
+from nomad_testkit.checks import agent_token, causes, host_state, listeners, registration
+from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.healing import leader_of
+from nomad_testkit.checks.own_instances import unless
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.log_lines import messages
 from nomad_testkit.errors import AgentApiError
+from nomad_testkit.wait import Broken, Ok, Pending
 
 NODE = {"Status": "ready", "SchedulingEligibility": "eligible", "Attributes": {}, "Drivers": {}}
 
@@ -94,3 +97,33 @@ def test_a_refused_connection_is_explained(fake: Any, driver: str, routes: str, 
     fake(listeners, network_mistakes=lambda _: mistakes, host_of=lambda *_: client, own_hosts=lambda _: [client])
     fake(listeners, ports_of=stub(), on_loopback_only=lambda *_: ["it listens only on 127.0.0.1"])
     assert expected in listeners.why_refused(stub(), stub(get=lambda _: alloc, nodes=lambda: [{"ID": "n1"}]), "a1")
+
+
+def test_nomads_service_is_found_under_another_name(fake: Any) -> None:
+    server = host("servers-0")
+    server.consul.configure_mock(get=lambda *_, **__: [{"ServiceName": "jobs", "Node": "a"}], nodes=list)
+    fake(registration, HostIndex=lambda _: stub(find=lambda _: server))
+    fake(registration, service_instances=lambda name: [stub()] * (name == "jobs"))
+    server.consul.health = lambda name, **_: name
+    view = registration._observe_nomads(cluster_of([server], []), "nomad", [server])
+    assert len(view.answers[0].value) == 1
+
+
+def test_an_objection_outweighs_a_pass_and_only_a_certain_one_a_wait() -> None:
+    doubt, defect, wait = Pending("it is not ours"), Broken("its job is dead"), Pending("it starts")
+    assert unless(Ok(""), [None, doubt]) == doubt
+    assert (unless(wait, [doubt]), unless(wait, [doubt, defect])) == (wait, defect)
+
+
+@pytest.mark.parametrize(
+    ("event", "hint"),
+    [
+        ("vault.read(kv/a): Code: 403", 'policies = ["web"], which Nomad ignores'),
+        ("Failed to pull `a`: lookup registry: no such host", "nomad-testkit image load"),
+    ],
+)
+def test_a_tasks_event_gets_a_hint(fake: Any, event: str, hint: str) -> None:
+    fake(causes, unmet=lambda *_: "")
+    spec = {"TaskGroups": [{"Name": "web", "Tasks": [{"Vault": {"Policies": ["web"]}}]}]}
+    alloc = ParsedAllocation("a", "web[0]", "web", "clients-0", "run", "failed", event)
+    assert hint in causes._explained(stub(), stub(id="web", original_id="web", spec=spec), alloc, None).event

@@ -8,7 +8,7 @@ import pytest
 from nomad_testkit.cluster.answers import HostRef
 from nomad_testkit.events import StepEvent
 from nomad_testkit.operations.http_traffic.discovery import AllocationWatch, Endpoint, Undrained
-from nomad_testkit.operations.http_traffic.results import Attempt, Results, unexcused
+from nomad_testkit.operations.http_traffic.results import NO_INSTANCE, Attempt, Results, unexcused
 from nomad_testkit.operations.http_traffic.senders import Outcome
 
 WEB = Endpoint("10.0.0.5", 8080)
@@ -120,3 +120,7 @@ def test_an_allocation_that_went_down_with_its_host_is_found(then: dict[str, Any
     watch.look()
     assert watch.undrained(None, str) == [Undrained("web.page[0]", "i-a", "i-a")] * undrained
     assert watch.undrained({"another"}, str) == []
+
+
+def test_a_drain_that_leaves_no_instance_gets_advice() -> None:
+    assert "migrate.max_parallel" in results((13, NO_INSTANCE), steps=(DRAIN,)).explain(discovered=True)[-1]

@@ -1,12 +1,14 @@
 """Which differences between two starts of a service are failures."""
 
 import re
+from dataclasses import replace
 
 import pytest
 
-from nomad_testkit.scenarios.reboot.changed_starts import changes
+from nomad_testkit.errors import HostError
+from nomad_testkit.scenarios.reboot.changed_starts import changes, is_starting
 from nomad_testkit.scenarios.reboot.next_boot import failures
-from nomad_testkit.scenarios.reboot.starts import Process, Source, Starts
+from nomad_testkit.scenarios.reboot.starts import Process, Source, Starts, parse_starts
 
 LATE, EARLY, OF_IMAGE = 9.0, 2.0, -9.0
 
@@ -53,3 +55,22 @@ def test_hosts_share_a_failure_that_names_the_late_file() -> None:
     assert failure.cause == "a.service was not restarted after /etc/a was written: at a reboot, N changes from 1 to 2"
     assert (failure.subject, failure.values) == ("changed-at-boot: a.service", ("N differs",))
     assert failure.hosts == ("web-0", "web-1")
+
+
+def test_a_variable_that_systemd_no_longer_passes_on_has_changed() -> None:
+    before = replace(starts("SUPERVISOR_PROCESS_NAME=web PROXY=on a"), of_manager={"PROXY": "on"})
+    (change,) = changes(before, starts("SUPERVISOR_PROCESS_NAME=web a"))
+    assert (change.unit, change.setting) == ("web in a.service", "PROXY")
+
+
+def test_a_wrapper_is_still_starting_until_it_has_started_its_daemon() -> None:
+    assert is_starting(starts("a -x"), starts("sh /bin/wrap"))
+    assert not is_starting(starts("a -x"), starts("a -y"))
+
+
+def test_a_short_lived_child_is_no_daemon() -> None:
+    processes = ("1 100 - wrap", "2 200 1 daemon", "3 9900 1 sleep")
+    output = "\036clock\n100 1000\n\036manager\n" + "".join(f"\036process a.service {one}\n" for one in processes)
+    assert [name for _, name in parse_starts(f"{output}\036end\n", least_age=5).processes] == ["", "daemon"]
+    with pytest.raises(HostError, match="needs root"):
+        parse_starts(output, least_age=5)

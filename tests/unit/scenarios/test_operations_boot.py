@@ -127,6 +127,19 @@ def test_a_swap_file_is_reported_once_with_the_error_of_swapon() -> None:
     assert finding.found.endswith("is not active: swapon: it appears to have holes.")
 
 
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("PARTUUID=ab /data xfs defaults", "the kernel cannot load xfs"),
+        ("/dev/sdf none swap nofail", "whose optional device the host does not have"),
+        ("PARTUUID=ab none swap sw", ""),
+    ],
+)
+def test_a_line_of_fstab_that_is_not_in_effect_is_explained(line: str, expected: str) -> None:
+    seen = Observation({**SOUND, "fstab": [ROOT, line], "swaps": ["Filename Type Size", "/dev/nvme0n1p2 partition 1"]})
+    assert [expected in one.found for one in in_effect.findings(seen, needs_ena=True)] == [True] * bool(expected)
+
+
 def test_a_password_in_fstab_is_not_shown() -> None:
     seen = Observation({**SOUND, "fstab": ["//files/a /a cifs password=hunter2"]})
     assert [one.found for one in in_effect.mounts(seen)] == [

@@ -1,0 +1,125 @@
+"""How several jobs are proved together, and which get no proof."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from detectors.case import cluster_of, host, shell, stub
+from detectors.jobs import SPEC, Project
+
+from nomad_testkit.errors import CheckFailed, UsageError
+from nomad_testkit.scenarios.jobs import markers, outages, prerequisites, proof, rows, sources, verdicts, view
+from nomad_testkit.scenarios.jobs.options import JobOptions
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS
+from nomad_testkit.scenarios.jobs.sources import JobFile
+from nomad_testkit.wait import Deadline, Ok, Pending
+
+PAST = Deadline(0)
+
+
+def prover(*proofs: Any) -> Any:
+    return proof._Prover(stub(), proofs, 1e6, bool, stub(map=map))
+
+
+def starting(name: str = "web", *, rises: bool = False) -> Any:
+    made = stub(done=False, has_come_up=False, settle=0, job=stub(namespace="default", id=name))
+    made.configure_mock(
+        is_over=lambda *_, **__: rises, **{"look.side_effect": lambda *_: vars(made).update(has_come_up=rises)}
+    )
+    return made
+
+
+def test_the_wait_ends_with_the_last_proof_and_goes_on_if_its_end_has_moved() -> None:
+    later = Deadline.after(1e6)
+    assert prover(starting(rises=True))._probe(later) == Ok(True)
+    assert prover(starting())._probe(later) == Pending("")
+    assert prover(starting())._probe(PAST) == Ok(False)
+
+
+def test_a_job_that_comes_up_gives_the_others_more_time() -> None:
+    first, second = starting(rises=True), starting()
+    both = prover(first, second)
+    both._start = PAST
+    both._look_at([first, second])
+    assert (first.forgive.called, second.forgive.called, both._start.passed) == (False, True, False)
+
+
+def test_queued_jobs_are_only_left_alone_for_a_while(fake: Any) -> None:
+    fake(proof.placement, queued_jobs=lambda _: {("default", "web")})
+    queued, waiting = [starting()], prover()
+    waiting._queue = Deadline.after(1e6)
+    assert waiting._without_queued(queued) == []
+    waiting._queue = PAST
+    assert waiting._without_queued(queued) == queued
+
+
+def test_a_job_that_runs_only_once_is_recorded_and_not_run_again(fake: Any) -> None:
+    fake(prerequisites, has_happened=lambda *_: prerequisites.record.called, record=stub(called=False))
+    Project(WORKS, once=["web"]).judged("its only run", NOT_JUDGED, "it runs only once")
+    Project(once=["web"]).judged("a later suite", WORKS, "has worked on this cluster before", change=None)
+
+
+@pytest.mark.parametrize(
+    ("state", "filled", "expected", "says"),
+    [
+        (WORKS, "the key db", WORKS, "it has a placeholder for the key db"),
+        (FAILS, "the key db", NOT_JUDGED, "with a placeholder for the key db"),
+        (NOT_JUDGED, "", NOT_JUDGED, "add the key db"),
+    ],
+)
+def test_a_row_names_the_data_that_its_job_got_or_needs(
+    fake: Any, state: str, filled: str, expected: str, says: str
+) -> None:
+    data = stub(placeholders_of=lambda _: filled, remedy=lambda *_: "add the key db")
+    fake(verdicts, JobData=lambda *_: data)
+    Project(state, placeholders=bool(filled)).judged(state, expected, says, change=None)
+    assert data.fill.called == bool(filled)
+
+
+def test_a_pre_script_runs_and_of_two_files_with_one_id_the_first_is_judged(fake: Any) -> None:
+    fake(prerequisites, run_pre_script=stub())
+    fake(verdicts.Submission, submit=lambda *_: None)
+    jobs = verdicts.ProvedJobs(cluster_of([], []), "", 1, 1, JobOptions(pre_script=Path("seed.sh")))
+    jobs.submit([JobFile(Path(name), spec=SPEC) for name in "ab"], [])
+    assert [row.before and row.before.seen for row in jobs.rows] == [None, "b has the same id as a"]
+    prerequisites.run_pre_script.assert_called_once()
+
+
+def test_several_failed_jobs_share_a_headline(fake: Any) -> None:
+    fake(rows, of_job=lambda _: [])
+    with pytest.raises(CheckFailed, match=r"^2 jobs fail here: web, api\n- web: "):
+        rows.require_none_failed([stub(job="web"), stub(job="api")], "here")
+
+
+def test_a_single_path_is_no_list_of_jobs() -> None:
+    with pytest.raises(UsageError, match="expected a list"):
+        sources.require_list("jobs", "web.nomad")
+
+
+def test_the_view_has_the_first_job_of_an_id_even_if_it_is_not_parsed(fake: Any, tmp_path: Path) -> None:
+    fake(view, _in_consul=lambda _: [], _public_files=lambda _: [])
+    files = [JobFile(tmp_path / folder / "web.nomad") for folder in "ab"]
+    (facts,) = view.job_view(stub(), files).sections.values()
+    assert (facts[view.UNPARSED], facts[view.FILE].endswith("a/web.nomad")) == (True, True)
+    assert not view.job_view(stub(), []).context
+
+
+def test_an_outage_lasts_until_the_next_request_that_succeeds() -> None:
+    causes = {1: "ok", 2: "refused", 3: "refused", 6: "ok", 20: "refused"}
+    attempts = [stub(began=at, ended=at + 1, outcome=stub(cause=cause)) for at, cause in causes.items()]
+    assert outages.Service(stub(), stub(), stub(measured=attempts)).longest_outage == 4
+    assert "to be a service job" in outages.remedies(SPEC | {"Type": "system"}, "web", [])[0]
+
+
+@pytest.mark.parametrize(("source", "file"), [("/srv/db", "/srv/db/"), ("db", "/var/lib/docker/db/")])
+def test_the_marker_in_a_containers_mount_is_removed_again(fake: Any, source: str, file: str) -> None:
+    client = host(run=stub(side_effect=shell({"stat -f": "xfs", "docker volume": "/var/lib/docker/db"})))
+    listed = {"ID": "a", "Name": "web[0]", "TaskGroup": "web", "NodeID": "n1", "NodeName": "clients-0"}
+    job = stub(spec=SPEC, allocations=lambda: [listed | {"DesiredStatus": "run", "ClientStatus": "running"}])
+    fake(markers, writable_mounts=lambda _: [source], host_of=stub(side_effect=[None, client]))
+    marks = markers.Markers(cluster_of([], [client]))
+    assert marks.put(("default", "web"), job) == []
+    assert marks.look(("default", "web"), job, were_drained=True) == markers.Findings()
+    assert marks.put(("default", "web"), job) == []
+    marks.remove()
+    assert client.run.call_args.args[0].startswith(f"rm -f -- {file}")
