@@ -147,7 +147,7 @@ def _make(folder: Path, progress: Progress) -> None:
         try:
             for line in process.stderr:
                 last.append(line.rstrip())
-                if line.startswith("I: "):
+                if line.startswith("I: ") and "-hook " not in line:  # a hook's command line tells users nothing
                     progress(f"base image: {line[3:].strip()}")
         except BaseException:
             # Else it would write to a folder that the cache removes.

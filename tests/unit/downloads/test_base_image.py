@@ -142,6 +142,7 @@ def test_image_is_made_once_with_progress(tmp_path: Path, path: Path, monkeypatc
         f'for argument; do printf "%s\\n" "$argument" >> {tmp_path}/arguments; done\n'
         f"umask > {tmp_path}/umask\n"
         'echo "I: extracting archives..." >&2; echo "W: of no interest" >&2\n'
+        'echo "I: running --customize-hook in shell: sh -c" >&2\n'
         'for argument; do test -d "$argument" && mkdir "$argument/etc"; done; true',
     )
     progress: list[str] = []
