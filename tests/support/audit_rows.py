@@ -30,10 +30,13 @@ class Defect(NamedTuple):
     def __str__(self) -> str:
         return f"{self.rule}-{self.verdict}-{self.hosts.split()[0]}"
 
-    def require(self, report: Report) -> None:
+    def require(self, report: Report) -> Finding:
+        """Require its finding, and return it."""
         found = [one for one in report.findings if one.rule == self.rule]
-        seen = [(verdict_of(one), " ".join(one.hosts)) for one in found if re.search(self.pattern, one.found)]
+        own = [one for one in found if re.search(self.pattern, one.found)]
+        seen = [(verdict_of(one), " ".join(one.hosts)) for one in own]
         assert seen == [(self.verdict, self.hosts)], (found, report.not_checked.get(self.rule))
+        return own[0]
 
 
 def require_silent(rule: str, report: Report) -> None:
@@ -145,6 +148,13 @@ ENCRYPTED = [
     Defect("certificate-expires", ERROR, "clients-0", "consul's certificate /opt/consul/grpc.pem expires on"),
 ]
 
+DEFECTS = [
+    *(("look-alikes", defect) for defect in FROM_THE_START),
+    *(("defects", defect) for defect in PLANTED),
+    *LEAVING.items(),
+    *(("encrypted-defects", defect) for defect in ENCRYPTED),
+]
+"""Each with the name of the recording that has it."""
 LOOK_ALIKES = {
     "agent-not-running": "agents with new process ids, one behind `env`",
     "no-unit": "a unit that starts the agent by a wrapper",

@@ -3,7 +3,7 @@
 from typing import Any
 
 from audit_recordings import GONE, NAMES, load, restored
-from audit_rows import ERROR, SUSPICION, WARNING, verdict_of
+from audit_rows import DEFECTS, ERROR, SUSPICION, WARNING, verdict_of
 from edited_audit import UNKNOWN, Edited
 
 from detectors.case import Case, Cases
@@ -42,9 +42,11 @@ def judged(expected: str, name: str, edited: Edited) -> Case:
 
 
 def recordings() -> Cases:
-    """tests/unit/audit/test_recorded_audits.py says which findings each must have."""
+    """Only the planted defects: side effects, such as a reply that a firewall drops, differ between recordings."""
     for name in NAMES:
-        yield name, _stored(judge(restored(load(name)), rules()))
+        report = judge(restored(load(name)), rules())
+        planted = [defect.require(report) for recording, defect in DEFECTS if recording == name]
+        yield name, _stored(Report(tuple(planted)))
 
 
 def own_rules() -> Cases:

@@ -4,16 +4,7 @@ from functools import cache
 
 import pytest
 from audit_recordings import FOLDER, NAMES, NOT_CHECKED, difference, load, patched, restored
-from audit_rows import (
-    ENCRYPTED,
-    ENCRYPTED_LOOK_ALIKES,
-    FROM_THE_START,
-    LEAVING,
-    LOOK_ALIKES,
-    PLANTED,
-    Defect,
-    require_silent,
-)
+from audit_rows import DEFECTS, ENCRYPTED_LOOK_ALIKES, LOOK_ALIKES, Defect, require_silent
 from earlier_releases import ARCHIVE
 
 from nomad_testkit.audit import Report, rules
@@ -22,12 +13,6 @@ from nomad_testkit.redaction import hide_known
 from nomad_testkit.results.accepted_file import read_accepted
 
 BUNDLED = [one for one in rules() if one.judge.__module__.startswith("nomad_testkit.")]
-DEFECTS = [
-    *(("look-alikes", defect) for defect in FROM_THE_START),
-    *(("defects", defect) for defect in PLANTED),
-    *LEAVING.items(),
-    *(("encrypted-defects", defect) for defect in ENCRYPTED),
-]
 
 
 @cache
