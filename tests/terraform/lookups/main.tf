@@ -9,7 +9,8 @@ locals {
 
 data "aws_caller_identity" "this" {}
 
-data "aws_route53_zone" "public" { name = "corp.example." }
+# Not corp.example: another test leaves a zone of that name in the shared cloud, which would answer.
+data "aws_route53_zone" "public" { name = "shop.example." }
 data "aws_route53_zone" "by_id" { zone_id = var.zone_id }
 data "aws_route53_zone" "private" {
   name         = "corp.internal"
