@@ -137,7 +137,7 @@ class Cache:
         with self._explained(folder):
             if not lock.try_acquire():
                 maker = lock.path.read_text() or "another process"
-                progress(f"waiting for {maker} to make {folder.relative_to(self.root)}")
+                progress(f"waiting for {maker} to make {folder.parent.name}")
                 try:
                     lock.acquire("another run to make it", deadline=Deadline.after(_LOCK_SECONDS))
                 except WaitTimeout:

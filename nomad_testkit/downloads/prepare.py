@@ -7,8 +7,8 @@ import signal
 import sys
 import textwrap
 import time
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -19,6 +19,7 @@ from nomad_testkit.downloads.agents.binary import AgentName, Source
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.files.locks import FileLock
 from nomad_testkit.redaction import redact
 from nomad_testkit.settings import Settings
 from nomad_testkit.wait import Deadline
@@ -69,9 +70,7 @@ def make_missing(settings: Settings, *, cache: Cache, progress: Progress) -> Non
     if not left:
         return
     ends = time.monotonic() + sum(work.seconds for work in left)
-    progress(f"making what is needed once, {duration(ends - time.monotonic())}: {'; '.join(map(str, left))}")
     log, pause = cache.root / "prepare.log", Deadline.after(_STEP_SECONDS)
-    progress(f"the details are in {log}")
 
     def report(line: str) -> None:
         nonlocal pause
@@ -89,7 +88,23 @@ def make_missing(settings: Settings, *, cache: Cache, progress: Progress) -> Non
         return lambda meanwhile: get(meanwhile=meanwhile)
 
     agents = [maker(*wanted) for wanted in sources.wanted(settings)]
-    _together([*agents, lambda _: base_image.base_image(cache, report)])
+    with _as_first(cache) as is_first:
+        if is_first:
+            progress(f"making what is needed once, {duration(ends - time.monotonic())}: {'; '.join(map(str, left))}")
+            progress(f"the details are in {log}")
+        _together([*agents, lambda _: base_image.base_image(cache, report)])
+
+
+@contextmanager
+def _as_first(cache: Cache) -> Iterator[bool]:
+    """Yield False if another process is filling the cache: `setup` starts one that prints to the same terminal."""
+    lock, is_first = FileLock(cache.root, create=False), True
+    with suppress(OSError):  # there is no cache yet
+        is_first = lock.try_acquire()
+    try:
+        yield is_first
+    finally:
+        lock.release()
 
 
 def duration(seconds: float) -> str:

@@ -62,6 +62,16 @@ def test_steps_are_shown_now_and_then_and_all_are_logged(
     assert "making the base image" in logged
 
 
+def test_only_the_first_of_two_processes_announces_the_work(steps: list[str], tmp_path: Path) -> None:
+    def announce_and_start_another(line: str) -> None:
+        lines.append(line)
+        prepare.make_missing(SETTINGS, cache=Cache(tmp_path), progress=lines.append)
+
+    lines: list[str] = []
+    prepare.make_missing(SETTINGS, cache=Cache(tmp_path), progress=announce_and_start_another)
+    assert [line.split()[0] for line in lines] == ["making", "the"]
+
+
 def test_an_error_ends_everything(steps: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
