@@ -31,6 +31,11 @@ def hosts() -> Cases:
     upgrade = compare(node("1.9.7", **cni), node("1.11.3")).differences
     assert [one.package for one in upgrade if one.section == "node"] == ["nomad"]
     yield _differs("more hosts", _clients({}), _clients({}, hosts=2), changed="2")
+    grown = Record({**_clients({}).groups, "gpu": Group({}, 1)})
+    yield _differs("a new group", _clients({}), grown, changed="gpu")
+    gauges = {"metrics nomad": {"nomad.raft.replication": True}}
+    three, one = (Record({"servers": Group(facts, size, ("nomad_servers",))}) for facts, size in ((gauges, 3), ({}, 1)))
+    assert not compare(three, one).losses, "a single server has no followers"
     yield _differs("a process has ended", _clients({"limits a.service": {"user": "app"}}), _clients({}))
 
 
@@ -39,6 +44,7 @@ def findings() -> Cases:
         return _clients({"findings": facts_of([(rule, text)])})
 
     sound, full = _clients({"findings": {}}), found("disk-space", "/ is 85% full")
+    yield _differs("a new finding", sound, full, lost="now reports")
     yield _differs("a finding is gone", full, sound, changed="no longer reports")
     yield _differs("a little fuller", full, found("disk-space", "/ is 90% full"), changed="85 to 90")
     yield _differs("much fuller", full, found("disk-space", "/ is 95% full"), lost="85 to 95")

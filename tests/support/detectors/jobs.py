@@ -306,12 +306,12 @@ class Project:
         )
         self.submission.configure_mock(**{"submit.return_value": None, "submit_again.return_value": ()})
         self.options, self.script_fails, self.data = JobOptions(**options), dict[str, str](), markers.Findings()
-        self.outage = outages.Verdict("web had no outage")
+        self.outage, self.has_failed = outages.Verdict("web had no outage"), dict[Any, Any]()
 
     def judged(self, name: str, expected: str, says: str = "", *, change: Any = str) -> Case:
         """Require the job's last state; `change` is None for a plain run."""
         marks = stub(put=lambda *_: [], look=lambda *_, **__: self.data)
-        fakes: Any = {"Submission": lambda *_: self.submission, "Markers": lambda _: marks, "_FAILED": {}}
+        fakes: Any = {"Submission": lambda *_: self.submission, "Markers": lambda _: marks, "_FAILED": self.has_failed}
         fakes |= {"prove": stub(), "Proof": lambda *_: stub(conclusion=lambda: self.outcomes.pop(0))}
         fakes |= {"emit": (emitted := stub()), "exceeded_limits": lambda *_: []}
         traffic: Any = {"watching": lambda *_: nullcontext({"web": stub()}), "judge": lambda *_: self.outage}
@@ -323,13 +323,14 @@ class Project:
                 stack.enter_context(patch.multiple(module, **names))
             try:
                 self._run(change)
+                assert change is not None or expected == WORKS, f"{name}: the run has passed"
             except NothingLookedAt:
                 assert expected == NOT_JUDGED, name
             except (CheckFailed, DeployError) as error:
                 failures = failures_of(error, TEST)
         (event,) = emitted.call_args.args
         assert (event.after, says in event.cause) == (expected, True), f"{name}: {event}"
-        assert bool(failures) == (expected == FAILS or change not in (str, None)), name
+        assert bool(failures) == (expected == FAILS or change not in (str, None) or self.options.min_judged > 0), name
         assert not self.outcomes, f"{name}: a proof is left"
         self.submission.stop.assert_called()
         return name, [*failures, *(one for one in of_job(event) if one.outcome == FAILED and one not in failures)]
@@ -348,6 +349,7 @@ def runs() -> Cases:
     yield Project(WORKS).judged("it works", WORKS, change=None)
     yield Project(FAILS).judged("it fails", FAILS, change=None)
     yield Project(NOT_JUDGED).judged("it is not judged", NOT_JUDGED, change=None)
+    yield Project(NOT_JUDGED, min_judged=50).judged("too few are judged", NOT_JUDGED, change=None)
     (excused := Project(FAILS)).submission.excuse = "with a lower count"
     yield excused.judged("it may be the test's fault", NOT_JUDGED, "with a lower count, it fails", change=None)
     (refused := Project()).submission.submit.side_effect = refusal(500, "1 error occurred: missing driver")

@@ -15,8 +15,9 @@ from nomad_testkit.baseline.difference import Difference, require_no_loss
 from nomad_testkit.baseline.look import Look
 from nomad_testkit.baseline.record import AT_TIMES, TASK_STARTS, Group, Record
 from nomad_testkit.baseline.sources import agents
-from nomad_testkit.baseline.sources.host import UNLIMITED
+from nomad_testkit.baseline.sources.host import UNLIMITED, routes
 from nomad_testkit.baseline.sources.logs import Kind
+from nomad_testkit.baseline.units import with_unit
 from nomad_testkit.checks.probe_tasks import Started
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.log_lines import messages
@@ -196,3 +197,29 @@ def test_a_probed_cluster_is_completed_unless_one_look_is_enough(fake: Any, is_e
         assert watching.complete.called != is_enough
     assert observer.started.call_args.args[2] == [(CLIENT, "exec")]
     assert "cannot apply LimitNOFILE" in stated[0]
+
+
+def test_the_routes_of_dhcp_are_not_the_hosts_own() -> None:
+    subnet = "172.31.0.0/20 dev eth0 proto kernel src 172.31.0.5"
+    resolver = "172.31.0.2 dev eth1 proto dhcp src 172.31.0.5"
+    assert routes({"routes": f"{subnet}\n{resolver}"}, "172.31.0.5") == {"the host's subnet": "eth0"}
+
+
+def test_a_list_and_a_switch_keep_their_types() -> None:
+    config = {"Version": "1.22.0", "Ports": [2, 1], "EnableTokenPersistence": True, "Nothing": None}
+    assert agents.configuration("consul", {"DebugConfig": config}, str) == config | {
+        "Ports": ["1", "2"],
+        "NodeMeta": None,
+    }
+
+
+@pytest.mark.parametrize(
+    ("section", "key", "value", "shown"),
+    [
+        ("config nomad", "Client.GCInterval", 60 * 10**9, "1 min"),
+        ("limits nomad", "limit of memory", 2 << 30, "2 GiB"),
+        ("config nomad", "Region", "(hidden:ab)", HIDDEN),
+    ],
+)
+def test_a_value_is_shown_with_its_unit(section: str, key: str, value: Any, shown: str) -> None:
+    assert with_unit(section, key, value) == shown

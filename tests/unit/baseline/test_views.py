@@ -5,13 +5,15 @@ from typing import Any
 import pytest
 from detectors.case import stub
 
-from nomad_testkit.baseline.views.balancers import fronts_of
+from nomad_testkit.baseline.views.balancers import _routes, fronts_of
 from nomad_testkit.baseline.views.cloud import _prefix_list
 from nomad_testkit.baseline.views.conditions import Condition, implies
 from nomad_testkit.baseline.views.equipment import compare_equipment
-from nomad_testkit.baseline.views.job_facts import JobFacts
+from nomad_testkit.baseline.views.job_facts import BLOCK, STEP, JobFacts
 from nomad_testkit.baseline.views.job_needs import asks_for
 from nomad_testkit.baseline.views.permissions import role_facts
+from nomad_testkit.baseline.views.resources import with_masks_of
+from nomad_testkit.baseline.views.rules import Names
 from nomad_testkit.baseline.views.settings import merged_settings, merged_values
 from nomad_testkit.redaction import HIDDEN
 
@@ -119,3 +121,48 @@ def test_equipment_that_is_off_in_both_records_has_not_changed() -> None:
 def test_the_distributions_settings_are_not_the_teams() -> None:
     texts = {"/usr/lib/sysctl.d/50-default.conf": "vm.a = 1", "/etc/sysctl.d/90-team.conf": "vm.b = 2"}
     assert list(merged_settings(texts, {})) == [key for key, _, _ in merged_values(texts)] == ["vm.b of sysctl"]
+
+
+@pytest.mark.parametrize(
+    ("task", "facts"),
+    [
+        ({"Leader": False, "User": None}, {}),
+        ({"Vault": {}}, {"vault": BLOCK}),
+        ({"Resources": {"CPU": 500}}, {"resources/cpu": 500}),
+        ({"KillTimeout": 60 * 10**9}, {"kill_timeout": "1m"}),
+        (
+            {"Services": [{"Name": "db", "Tags": ["west", "east"]}]},
+            {"service db": BLOCK, "service db/tags": ["east", "west"]},
+        ),
+        (
+            {"Config": {"mount": [{"source": "a"}, {"source": "disk"}]}},
+            {"config/mount/source": "a", "config/mount #2/source": "disk"},
+        ),
+    ],
+)
+def test_a_job_is_recorded_in_the_terms_of_its_file(task: Any, facts: Any) -> None:
+    found = facts_of({"TaskGroups": [{"Name": "db", "Tasks": [{"Name": "db", **task}]}]})
+    of_task = {"/".join(key.split(STEP)[2:]): value for key, value in found.items() if key.count(STEP) > 1}
+    assert of_task == facts
+
+
+def test_a_value_of_an_earlier_release_gets_todays_mask() -> None:
+    old, new = {"a": {"lines": ["user = ann", "port = 1"]}}, {"a": {"lines": [f"user = {HIDDEN}", "port = 2"]}}
+    assert with_masks_of(new, old) == {"a": {"lines": [f"user = {HIDDEN}", "port = 1"]}}
+
+
+def test_the_rules_of_an_application_balancer_are_routes() -> None:
+    api = stub(describe_listeners=lambda **_: {"Listeners": [{"ListenerArn": "l", "Protocol": "HTTP", "Port": 80}]})
+    api.describe_rules.return_value = {"Rules": [{"Actions": [{"TargetGroupArn": "web"}]}]}
+    balancer = {"LoadBalancerArn": "a", "Type": "application"}
+    assert list(_routes(api, balancer, TARGETS | {"Protocol": "HTTP"})) == ["HTTP 80 -> HTTP 80"]
+
+
+def test_a_negated_condition_has_no_alternatives() -> None:
+    assert len(Condition("StringNotEquals", "aws:SourceVpc", ("a", "b")).alternatives()) == 1
+    assert len(Condition("StringEquals", "aws:SourceVpc", ("a", "b")).alternatives()) == 2
+
+
+@pytest.mark.parametrize(("one", "other"), [("logs/a", "logs/*x*"), ("logs/*x*", "logs/a")])
+def test_a_name_overlaps_only_a_pattern_that_matches_it(one: str, other: str) -> None:
+    assert not Names(one).overlaps(Names(other))

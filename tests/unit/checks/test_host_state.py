@@ -5,11 +5,22 @@ from typing import Any
 import pytest
 from detectors.case import cluster_of, host, refusal, shell, stub
 
-from nomad_testkit.checks import agent_token, causes, host_state, listeners, registration
+from nomad_testkit.checks import (
+    RunsVersion,
+    agent_token,
+    causes,
+    host_state,
+    identity,
+    listeners,
+    probe_tasks,
+    raft,
+    registration,
+)
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.healing import leader_of
 from nomad_testkit.checks.own_instances import unless
 from nomad_testkit.cluster.answers import Unanswered
+from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.log_lines import messages
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.wait import Broken, Ok, Pending
@@ -127,3 +138,48 @@ def test_a_tasks_event_gets_a_hint(fake: Any, event: str, hint: str) -> None:
     spec = {"TaskGroups": [{"Name": "web", "Tasks": [{"Vault": {"Policies": ["web"]}}]}]}
     alloc = ParsedAllocation("a", "web[0]", "web", "clients-0", "run", "failed", event)
     assert hint in causes._explained(stub(), stub(id="web", original_id="web", spec=spec), alloc, None).event
+
+
+def test_two_leaders_are_only_reported_if_that_lasts(fake: Any) -> None:
+    old, new = (host(f"servers-{one}", rpc_address=lambda _, one=one: one) for one in "01")
+    old.api.return_value.configure_mock(peers=lambda: ["0", "1"], leader=stub(side_effect=["0", "0", "1"]))
+    new.api.return_value.configure_mock(peers=lambda: ["0", "1"], leader=lambda: "1")
+    fake(raft, LEASE_SECONDS=1e6)
+    assert [one.value for one in raft.observe_raft(cluster_of([old, new], []), "nomad").leader] == ["1", "1"]
+
+
+def test_a_new_server_is_asked_for_its_rpc_address(fake: Any) -> None:
+    server = host("servers-0", rpc_address=stub(side_effect=["default", "own"]))
+    server.api.return_value.configure_mock(peers=lambda: ["own"], leader=lambda: "own")
+    fake(raft, is_shared=lambda _: False, _has_rpc_address=lambda *_: False)
+    assert list(raft.observe_raft(cluster_of([server], []), "nomad").addresses.values()) == ["own"]
+
+
+def test_a_silent_server_is_not_one_without_a_leader() -> None:
+    server = host(**{"api.return_value.leader.side_effect": [refusal(500), refusal(None)]})
+    assert raft._leader(server, "consul") == ""
+    with pytest.raises(AgentApiError):
+        raft._leader(server, "consul")
+
+
+def test_an_id_without_a_file_is_taken_from_the_servers(fake: Any) -> None:
+    both = host("servers-0")
+    both.nomad.configure_mock(members=lambda: "server", nodes=lambda: "client")
+    fake(identity, HostIndex=lambda _: stub(current=lambda kind: {both.instance_id: kind}))
+    fake(identity, Listed=stub(of=lambda kind: stub(id=kind)))
+    (answer,) = identity._known_to_servers(cluster_of([both], [], consul_servers=[]), clients=True)
+    assert list(answer.value.values()) == ["server", "client"]
+
+
+def test_another_version_or_none_is_not_the_wanted_one() -> None:
+    check, answer = RunsVersion("nomad", "1.11.3"), stub(value="1.9.7")
+    assert [type(check.judge(observed)) for observed in ((answer,), ())] == [Pending, Pending]
+
+
+@pytest.mark.parametrize(
+    ("event", "kind"), [('pre-run hook "network" failed: failed to pull', NotLookedAt), ("a", Broken)]
+)
+def test_a_probe_without_dockers_infra_image_is_not_judged(fake: Any, event: str, kind: type) -> None:
+    fake(probe_tasks, with_confinement=lambda _, failure: failure, _stderr_of=lambda *_: "")
+    alloc = ParsedAllocation("a", "web[0]", "web", "clients-0", "run", "failed", event)
+    assert isinstance(probe_tasks.task_state(stub(), host(), stub(), [alloc], "running"), kind)

@@ -1,6 +1,7 @@
 """The steps that move hosts: what each refuses, changes, and plans to undo. tests/rollout takes real ones."""
 
-from contextlib import nullcontext
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Any
 
 import pytest
@@ -9,8 +10,8 @@ from detectors.case import cluster_of, host, refusal, repairs, stub
 from nomad_testkit.errors import AgentApiError, DeployError, UsageError
 from nomad_testkit.operations import drain, joining
 from nomad_testkit.operations.aging import used_cluster
-from nomad_testkit.operations.aging.objects import Objects
-from nomad_testkit.operations.rollout import balancing, rolling, zones
+from nomad_testkit.operations.aging.objects import Objects, Stored
+from nomad_testkit.operations.rollout import balancing, replacement, rolling, zones
 from nomad_testkit.wait import Deadline, Ok, Pending
 
 CLIENT = host(**{"instance.availability_zone": "a"})
@@ -191,3 +192,38 @@ def test_a_stopped_job_is_not_missed_after_the_garbage_collector(fake: Any, cont
     with used_cluster.aged(cluster := stub(agents=["nomad"], **{"nomad.get.side_effect": [control]})):
         assert "may write a token" in used_cluster._not_judged.call_args.args[2]
     assert len(cluster.require.call_args.args[0].objects) == kept
+
+
+def test_all_that_was_written_is_deleted_while_there_is_a_leader() -> None:
+    objects = Objects(stub(return_value=(api := stub())))
+    objects.write("/v1/a", {}, delete="/v1/a")
+    objects.keep("b", "/v1/b", dict.fromkeys, delete=True)
+    objects.delete()
+    assert [call.args[0] for call in api.delete.call_args_list] == ["/v1/b", "/v1/a"]
+    api.delete.side_effect = refusal(500, "No cluster leader")
+    objects.delete()
+    assert api.delete.call_count == 3
+
+
+def test_a_silent_server_has_not_lost_an_object() -> None:
+    with pytest.raises(AgentApiError):
+        Stored("a key", "/v1/a", {}, dict).defect(stub(stale={}, **{"get.side_effect": refusal(None)}))
+
+
+@pytest.mark.parametrize(("drains", "fails"), [(True, False), (False, False), (True, True)])
+def test_old_clients_are_drained_and_after_a_failure_the_new_ones(fake: Any, drains: bool, fails: bool) -> None:
+    @contextmanager
+    def undoing() -> Iterator[Any]:
+        with ExitStack() as stack:
+            yield stub(add=lambda _, undo: stack.callback(undo) if fails else None)
+
+    group, new = {"DesiredCapacity": 1, "MaxSize": 1}, host("clients-1")
+    for name in ("Gossip", "Handover", "suspend", "step", "launch_successors", "_warn_of_versions", "server_checks"):
+        fake(replacement, **{name: stub()})
+    fake(replacement, scale_in=stub(), await_termination=stub(), ask_within=stub(), drain_nodes=stub(), Repairs=undoing)
+    fake(replacement, in_order=lambda _, hosts: hosts, running_on=lambda *_: [], running_jobs=lambda *_: [])
+    fake(replacement, members=lambda _: [], scaling_group=stub(side_effect=[group, group | {"DesiredCapacity": 2}]))
+    made = stub(drain=drains, _nodes=dict.fromkeys, _await_new_hosts=lambda *_: [new])
+    replacement.Replacer.replace(made, "clients", [CLIENT], 1)
+    assert made._move_jobs.called == drains
+    assert [list(call.args[1]) for call in replacement.drain_nodes.call_args_list] == [[new]] * fails

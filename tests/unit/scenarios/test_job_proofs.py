@@ -1,5 +1,6 @@
 """How several jobs are proved together, and which get no proof."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -7,10 +8,24 @@ import pytest
 from detectors.case import cluster_of, host, shell, stub
 from detectors.jobs import SPEC, Project
 
+from nomad_testkit.checks.allocations import ParsedAllocation
+from nomad_testkit.checks.job_state import JobState
 from nomad_testkit.errors import CheckFailed, UsageError
-from nomad_testkit.scenarios.jobs import markers, outages, prerequisites, proof, rows, sources, verdicts, view
+from nomad_testkit.scenarios.jobs import (
+    conclusions,
+    markers,
+    outages,
+    pages,
+    prerequisites,
+    proof,
+    rows,
+    sources,
+    verdicts,
+    view,
+)
+from nomad_testkit.scenarios.jobs.crashes import Crashes
 from nomad_testkit.scenarios.jobs.options import JobOptions
-from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.scenarios.jobs.sources import JobFile
 from nomad_testkit.wait import Deadline, Ok, Pending
 
@@ -123,3 +138,57 @@ def test_the_marker_in_a_containers_mount_is_removed_again(fake: Any, source: st
     assert marks.put(("default", "web"), job) == []
     marks.remove()
     assert client.run.call_args.args[0].startswith(f"rm -f -- {file}")
+
+
+def test_a_mistyped_check_is_refused() -> None:
+    with pytest.raises(UsageError, match="there is no job 'wep'"):
+        Project(checks={"wep": Path("web.sh")}).judged("mistyped", NOT_JUDGED, change=None)
+
+
+def test_a_batch_job_that_looks_up_services_is_proved_after_them(fake: Any) -> None:
+    fake(rows.Row, waits_for_services=True)
+    Project(FAILS).judged("the second wave", FAILS, change=None)
+
+
+def test_a_job_that_has_failed_on_this_cluster_is_not_submitted_for_a_change() -> None:
+    project = Project(FAILS)
+    project.judged("a plain run", FAILS, change=None)
+    project.judged("a rollout", NOT_JUDGED)
+    project.submission.submit.assert_called_once()
+
+
+def test_a_job_with_a_dynamic_host_volume_pauses_for_a_rollout(fake: Any) -> None:
+    fake(prerequisites.Specifications, binds_to_a_host=lambda *_: True)
+    (project := Project(WORKS, WORKS)).judged("a rollout", WORKS)
+    assert project.submission.is_paused
+
+
+ALLOC = ParsedAllocation("a", "web[0]", "web", "clients-0", "run", "running", "task web: Exit Code: 1", restarts=1)
+
+
+def test_a_crash_counts_even_if_nobody_has_watched_it() -> None:
+    assert Crashes(Outcome(WORKS, "")).note(JobState("running", (ALLOC,)), 0)
+    system = Crashes(None)
+    system.note(JobState("running", (ALLOC,), everywhere=True), 0)
+    assert system.note(JobState("running", (replace(ALLOC, replaced_at=(1,)),), everywhere=True), 0)
+
+
+def test_a_failure_has_its_crash_or_its_event_as_the_reason() -> None:
+    def reason(alloc: ParsedAllocation) -> str:
+        return conclusions.judge_failure(Outcome(FAILS, str(alloc)), JobState("running", (alloc,)), 9, None).reason
+
+    assert "1" in reason(ALLOC)
+    assert reason(replace(ALLOC, status="pending", restarts=0, event="no image")) == "no image"
+
+
+@pytest.mark.parametrize(
+    ("statuses", "checked", "scheme"),
+    [({"http": 200}, [], "http"), ({"http": 400, "https": 200}, [], "https"), ({}, [], None), ({}, ["https"], "https")],
+)
+def test_a_ports_scheme_is_that_of_its_check_or_its_response(
+    fake: Any, statuses: Any, checked: Any, scheme: Any
+) -> None:
+    fake(pages, request=lambda *given, **_: stub(status=statuses.get(given[3].scheme, 0)))
+    root = pages._root(stub(), [stub(scheme=one) for one in checked])
+    assert (root and root.scheme) == scheme
+    assert pages._root(stub(caller=None), [stub()]) is None

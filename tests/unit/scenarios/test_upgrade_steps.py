@@ -51,8 +51,9 @@ def test_a_small_cluster_gets_a_plan_without_obstacles_at_once(fake: Any, obstac
 
 
 def test_only_a_configuration_in_stages_may_lack_a_whole_plan() -> None:
+    refuse = stub(side_effect=TerraformError("unknown count"))
     made, next_apply = upgrading()
-    next_apply.first_plan.side_effect = [TerraformError("unknown count"), TerraformError("unknown count"), "stage"]
+    next_apply.first_plan.side_effect = lambda in_stages=True: "stage" if in_stages else refuse()
     with pytest.raises(TerraformError):
         Upgrade._whole_plan(made, next_apply)
     next_apply.context.settings.apply_first = ["module.network"]
