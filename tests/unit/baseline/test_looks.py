@@ -1,3 +1,4 @@
+# mypy: disable-error-code="attr-defined"
 """What a record keeps of a host's output, and what it calls unseen. tests/nightly looks at real hosts."""
 
 from contextlib import nullcontext

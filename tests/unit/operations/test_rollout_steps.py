@@ -1,3 +1,4 @@
+# mypy: disable-error-code="arg-type, attr-defined"
 """The steps that move hosts: what each refuses, changes, and plans to undo. tests/rollout takes real ones."""
 
 from collections.abc import Iterator
@@ -105,11 +106,9 @@ def test_only_a_balancers_own_targets_leave_it_and_are_replaced_in_it(fake: Any,
 
 @pytest.mark.parametrize(("eligibility", "undo"), [("eligible", "make_eligible"), ("ineligible", "keep_ineligible")])
 def test_a_drained_client_is_left_as_eligible_as_it_was(fake: Any, eligibility: str, undo: str) -> None:
+    planned = stub()
     fake(drain, Repairs=lambda: nullcontext(planned), node_ids_of=lambda *_: ["n1"], drain_nodes=stub())
-    planned, cluster = (
-        stub(),
-        cluster_of([], [CLIENT], **{"nomad.node": lambda _: {"SchedulingEligibility": eligibility}}),
-    )
+    cluster = cluster_of([], [CLIENT], **{"nomad.node": lambda _: {"SchedulingEligibility": eligibility}})
     with drain.drained(cluster, CLIENT):
         assert planned.plan.call_args.args[1] is getattr(drain, undo)
 

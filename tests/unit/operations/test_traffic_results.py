@@ -8,8 +8,8 @@ import pytest
 from nomad_testkit.cluster.answers import HostRef
 from nomad_testkit.events import StepEvent
 from nomad_testkit.operations.http_traffic.discovery import AllocationWatch, Endpoint, Undrained
-from nomad_testkit.operations.http_traffic.results import NO_INSTANCE, Attempt, Results, unexcused
-from nomad_testkit.operations.http_traffic.senders import Outcome
+from nomad_testkit.operations.http_traffic.results import Attempt, Results, unexcused
+from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, Outcome
 
 WEB = Endpoint("10.0.0.5", 8080)
 DRAIN = StepEvent("nt-1", "drain clients-0", 12, 14, ("i-a",), drain=True)

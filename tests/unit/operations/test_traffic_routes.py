@@ -1,3 +1,4 @@
+# mypy: disable-error-code="attr-defined"
 """Which instances get requests, and from where. tests/rollout sends real ones."""
 
 from typing import Any

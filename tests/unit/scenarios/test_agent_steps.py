@@ -1,3 +1,4 @@
+# mypy: disable-error-code="attr-defined, union-attr"
 """The commands with which agents are restarted, reloaded and watched, and how their results are judged."""
 
 from typing import Any

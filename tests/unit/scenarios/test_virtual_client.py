@@ -1,3 +1,4 @@
+# mypy: disable-error-code="attr-defined"
 """How a virtual machine is launched, judged and explained. tests/boot has real ones."""
 
 from contextlib import nullcontext
