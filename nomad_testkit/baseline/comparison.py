@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from nomad_testkit.baseline.difference import PROBLEMS, Difference
@@ -91,6 +91,8 @@ def compare(old: Record, new: Record) -> Comparison:
         found = _of_group(name, with_group_names(old.groups[partners[name]], partners), group, is_resized)
         not_compared += found.not_compared
         for one in found.differences:
+            if _has_moved_with_the_leader(one, old, new, partners):
+                continue
             detail = one.detail or new.details.get((name, one.section, one.key), "")
             stays_a_warning = _is_about_a_newcomer(one, old.groups[partners[name]], group, of_new_groups)
             differences.append(replace(one, detail=detail, is_loss=one.is_loss and not stays_a_warning))
@@ -227,6 +229,21 @@ def _is_explained(section: str, key: str, old: Group, new: Group, is_resized: bo
         return old.hosts > 1 and new.hosts == 1 and any(role.endswith("_servers") for role in new.roles)
     # The agents' fingerprints are theirs to rename; the drivers and the configuration show what is gone.
     return kind == NODE and key.startswith("attr.") and _version(old) != _version(new)
+
+
+def _has_moved_with_the_leader(one: Difference, old: Record, new: Record, partners: Mapping[str, str]) -> bool:
+    """Return whether a metric has left one group of servers and come to another: only a leader publishes some."""
+    kind, _, agent = one.section.partition(" ")
+    servers = [name for name, group in new.groups.items() if f"{agent}_servers" in group.roles]
+    if kind != METRICS or one.group not in servers:
+        return False
+    before = {name for name in servers if name in partners and _has(old.groups[partners[name]], one)}
+    now = {name for name in servers if _has(new.groups[name], one)}
+    return bool(before - now and now - before)
+
+
+def _has(group: Group, fact: Difference) -> bool:
+    return fact.key in group.sections.get(fact.section, {})
 
 
 def _is_about_a_newcomer(one: Difference, old: Group, new: Group, of_new_groups: Collection[str]) -> bool:

@@ -39,6 +39,19 @@ def hosts() -> Cases:
     yield _differs("a process has ended", _clients({"limits a.service": {"user": "app"}}), _clients({}))
 
 
+def metrics() -> Cases:
+    def published_by(*names: str) -> Record:
+        roles = {"seed": "nomad_servers", "others": "nomad_servers", "clients": "nomad_clients"}
+        gauge = {"nomad.nomad.autopilot.healthy": True}
+        facts = {name: {"metrics nomad": gauge if name in names else {}} for name in roles}
+        return Record({name: Group(facts[name], 1, (role,)) for name, role in roles.items()})
+
+    yield _differs("another group has the leader", published_by("others"), published_by("seed"))
+    yield _differs("no server has it", published_by("others"), published_by(), lost="autopilot")
+    yield _differs("one group has lost it", published_by("seed", "others"), published_by("seed"), lost="autopilot")
+    assert compare(published_by("clients", "others"), published_by("seed")).losses, "a client has no leader"
+
+
 def findings() -> Cases:
     def found(rule: str, text: str) -> Record:
         return _clients({"findings": facts_of([(rule, text)])})
@@ -77,3 +90,4 @@ def jobs() -> Cases:
     yield _differs(
         "a long value", repository(args="-a " * 30 + "-x"), repository(args="-a " * 30 + "-y"), changed="-x`"
     )
+    assert compare(repository(args="-a " * 30), repository(args="-b")).differences[0].new == "-b"
