@@ -9,6 +9,7 @@ from detectors.case import cluster_of, host, refusal, shell, stub
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.audit import rule, rules, served
+from nomad_testkit.audit.bundled.loss import _joins_by_consul
 from nomad_testkit.audit.facts import AgentFacts, Cloud, HostFacts
 from nomad_testkit.audit.findings import Report
 from nomad_testkit.audit.on_disk import OnDisk
@@ -134,3 +135,19 @@ def test_a_rule_needs_a_reason_and_an_id_of_its_own() -> None:
         rule("swap-on", "warning", remedy="Remove it.")(lambda _: None)
     with pytest.raises(UsageError, match="expected a new id"):
         rule(rules()[0].id, "warning", remedy="Remove it.")(judge)
+
+
+def test_a_setting_of_a_block_that_is_not_set_is_none() -> None:
+    assert agent_with("nomad", {"Vault": None}).required_setting("Vault.Addr") is None
+
+
+def test_the_keyring_is_read_with_the_configuration(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("nomad_testkit.audit.on_disk.read_files", lambda _, paths: dict.fromkeys(paths, "key"))
+    assert OnDisk.read(stub(), Agent("nomad"), "/opt/nomad") == OnDisk({}, (), "key")
+
+
+@pytest.mark.parametrize(("pid", "joins"), [(7, True), (0, False)])
+def test_nomad_joins_by_a_consul_that_the_run_does_not_know_if_it_runs(pid: int, joins: bool) -> None:
+    agent = agent_with("nomad", {"Consul": {}})
+    agent.host.host = host(known_agents={"consul": Agent("consul", pid=pid)})
+    assert _joins_by_consul(agent) == joins

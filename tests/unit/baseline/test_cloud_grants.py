@@ -257,3 +257,31 @@ def test_the_narrowest_block_applies() -> None:
     web = rule(80, 80, WORLD)
     (delta,) = compare_ports(ingress([web, rule(22, 22, OFFICE)]), ingress([web]), is_inbound=True)
     assert delta.old == "tcp 22"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "says"),
+    [
+        ([grant("s3:Get*")], [grant(GET)], "but only s3:GetObject"),
+        (
+            [grant(GET, Condition=OURS)],
+            [grant(GET, Condition={"StringLike": {"aws:SourceVpc": "ours"}})],
+            "which allow no less",
+        ),
+        ([grant("s3:*")], [grant("s3:*"), grant(PUT, Effect="Deny")], "now denies s3:PutObject"),
+        (
+            [grant("iam:PassRole", "arn:aws:iam::1:role/a", Condition=OURS)],
+            [grant("iam:PassRole", "arn:aws:iam::2:*")],
+            "(a wildcard grant)",
+        ),
+    ],
+)
+def test_a_changed_permission_is_told(old: Any, new: Any, says: str) -> None:
+    before, now = ({"statements": statement_lines([{"Statement": one}], str)} for one in (old, new))
+    (delta,) = compare_roles(before, now)
+    assert says in delta.sentence
+
+
+def test_an_opened_port_is_told() -> None:
+    (delta,) = compare_ports(ingress([]), ingress([rule(22, 22, WORLD)]), is_inbound=True)
+    assert delta.sentence == "inbound tcp 22 is now allowed from 0.0.0.0/0"

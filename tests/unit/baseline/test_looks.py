@@ -16,14 +16,15 @@ from nomad_testkit.baseline.difference import Difference, require_no_loss
 from nomad_testkit.baseline.look import Look
 from nomad_testkit.baseline.record import AT_TIMES, TASK_STARTS, Group, Record
 from nomad_testkit.baseline.sources import agents
-from nomad_testkit.baseline.sources.host import UNLIMITED, routes
+from nomad_testkit.baseline.sources.host import UNLIMITED, Unit, routes
 from nomad_testkit.baseline.sources.logs import Kind
 from nomad_testkit.baseline.units import with_unit
+from nomad_testkit.baseline.wording import hidden
 from nomad_testkit.checks.probe_tasks import Started
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.log_lines import messages
 from nomad_testkit.redaction import HIDDEN
-from nomad_testkit.wait import Broken, Ok
+from nomad_testkit.wait import Broken, Deadline, Ok
 
 RUNNING = "LoadState=loaded\nActiveState=active\nSubState=running\nUnitFileState=enabled"
 UNITS = [
@@ -224,3 +225,22 @@ def test_a_list_and_a_switch_keep_their_types() -> None:
 )
 def test_a_value_is_shown_with_its_unit(section: str, key: str, value: Any, shown: str) -> None:
     assert with_unit(section, key, value) == shown
+
+
+def test_nothing_that_may_be_a_secret_has_a_checksum() -> None:
+    assert (hidden("password", "swordfish"), hidden("motd", "swordfish") == HIDDEN) == (HIDDEN, False)
+    assert agents.configuration("nomad", {"config": {"Version": "1", "Token": True}}, str) == {
+        "Version": "1",
+        "Token": True,
+    }
+
+
+def test_a_unit_that_is_down_once_is_watched() -> None:
+    down = Look(units=[Unit("app.service", {"ActiveState": "activating", "SubState": "auto-restart"})])
+    assert merging.over_time([down]).doubtful == {("errors app.service", merging.UNIT_FAILURE)}
+
+
+def test_the_wait_for_metrics_ends_with_the_wanted_interval(watch: Any) -> None:
+    watching = watch(Look())
+    watching._await_metrics(deadline := Deadline.after(60), dict.fromkeys(watching._intervals, 1))
+    assert not deadline.passed

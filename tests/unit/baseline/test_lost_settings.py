@@ -177,3 +177,51 @@ def test_the_losses_of_a_unit_share_an_id_and_name_their_hosts() -> None:
     assert len({loss.result().id for loss in losses}) == 1
     baselines = (old, record(HostFacts()), record(bare))
     assert [Acceptance(baseline=one).covers(losses[0]) for one in baselines] == [False, False, True]
+
+
+def with_open_files(limit: int) -> HostFacts:
+    return replace(unit(f"LimitNOFILE={limit}"), sections={"limits a.service": {"limit of open files": limit}})
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        (agent("", {"Version": "1.9.7"}), agent("", {"Version": "1.11.3"}), "Nomad 1.9.7 -> 1.11.3"),
+        (
+            agent("", {"Client.Servers": ["a", "b"]}),
+            agent("", {"Client.Servers": ["a"]}),
+            "!servers has lost entries: a, b -> a",
+        ),
+        (
+            replace(agent("", {"Client.Meta.a": "b"}), written={}),
+            replace(agent("", {}), written={}),
+            "!meta.a is no longer set (was b)",
+        ),
+        (
+            replace(agent("", {"Vault.Role": "b"}), written={}),
+            replace(agent("", {"Vault.Role": ""}), written={}),
+            "!vault.role is now empty (was b)",
+        ),
+        (
+            agent("performance { raft_multiplier = 1 }", {"ConsulRaftElectionTimeout": "1s"}, name="consul"),
+            agent("", {"ConsulRaftElectionTimeout": "5s"}, name="consul"),
+            "!Consul's performance.raft_multiplier is no longer set: 1 -> 5",
+        ),
+        (
+            agent('client { gc_interval = "120s" }', {"Client.GCInterval": 120 * 10**9}),
+            agent('client { gc_interval = "180s" }', {"Client.GCInterval": 180 * 10**9}),
+            "gc_interval 120s -> 180s",
+        ),
+        (ALWAYS, unit("Restart=on-failure"), "Restart of a.service always -> on-failure"),
+        (unit(""), unit("TasksMax=99"), "TasksMax of a.service is now set to 99"),
+        (
+            with_open_files(65536),
+            with_open_files(1024),
+            "!LimitNOFILE of a.service 65536 -> 1024",
+        ),
+        (unit("ExecStop=/bin/a"), unit("ExecStop=/bin/b --key swordfish"), "ExecStop of a.service /bin/a -> /bin/b"),
+    ],
+)
+def test_an_edit_is_told_once_in_the_teams_terms(old: HostFacts, new: HostFacts, expected: str) -> None:
+    (found,) = compare(record(old), record(new)).differences
+    assert f"{'!' * found.is_loss}{found}" == expected

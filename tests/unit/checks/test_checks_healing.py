@@ -1,5 +1,6 @@
 """How the checks of healing judge what was observed."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -93,3 +94,13 @@ def test_a_deployment_without_a_place_fails_only_if_none_can_come(fake: Any, pla
     fake(healing, judge_placement=lambda *_, **__: placement, awaits_scheduler=lambda _: False)
     verdict = SUCCEEDS.judge(deployed("running", "running"))
     assert (type(verdict), seen_in(placement) in seen_in(verdict)) == (type(placement), True)
+
+
+def test_a_deployment_is_found_by_its_id_and_else_by_the_submitted_version() -> None:
+    assert DeploymentSucceeds(JOB, "another").judge(deployed("successful")) == Pending(f"{ON_TWO} does not know it")
+    assert "version" in seen_in(DeploymentSucceeds(JOB).judge(replace(deployed("successful"), version=1)))
+
+
+def test_a_finished_deployment_is_not_judged_by_its_placement(fake: Any) -> None:
+    fake(healing, judge_placement=lambda *_, **__: Broken("cannot be placed"))
+    assert isinstance(SUCCEEDS.judge(deployed("successful")), Ok)

@@ -15,11 +15,15 @@ from nomad_testkit.checks import (
     listeners,
     probe_tasks,
     raft,
+    reachability,
     registration,
+    scheduling,
+    services,
 )
 from nomad_testkit.checks.allocations import ParsedAllocation
-from nomad_testkit.checks.healing import leader_of
-from nomad_testkit.checks.own_instances import unless
+from nomad_testkit.checks.confinement import with_confinement
+from nomad_testkit.checks.healing import RefusesWrites, leader_of
+from nomad_testkit.checks.own_instances import _JobNow, unless
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.log_lines import messages
@@ -184,3 +188,50 @@ def test_a_probe_without_dockers_infra_image_is_not_judged(fake: Any, event: str
     fake(probe_tasks, with_confinement=lambda _, failure: failure, _stderr_of=lambda *_: "")
     alloc = ParsedAllocation("a", "web[0]", "web", "clients-0", "run", "failed", event)
     assert isinstance(probe_tasks.task_state(stub(), host(), stub(), [alloc], "running"), kind)
+
+
+def test_a_minority_is_written_to_through_its_own_agent() -> None:
+    server = host("servers-0")
+    RefusesWrites._try(stub(agent="consul"), server)
+    assert (server.consul.put_key.called, server.nomad.put_variable.called) == (True, False)
+
+
+def test_a_cluster_without_clients_runs_no_probe() -> None:
+    cluster = cluster_of([], [])
+    with probe_tasks.started(cluster, "batch", [], 1) as tasks:
+        assert (tasks, probe_tasks.one_client_a_group(cluster), cluster.mock_calls) == ([], [], [])
+
+
+def test_a_cluster_of_consul_alone_has_no_services_in_nomad() -> None:
+    assert services._observe_native(cluster_of([], []), "web") == ()
+
+
+def test_a_name_is_gone_for_a_job_even_if_others_keep_it(fake: Any) -> None:
+    fake(services, service_instances=lambda _: ("another job's",))
+    assert services._leftovers(stub(), host(), stub(among=lambda _: ())) == services.GoneView((), False, "")
+
+
+def test_a_service_without_a_port_is_not_called() -> None:
+    assert "without a port" in str(reachability._call(stub(), host(), stub(port=0), None))
+
+
+def test_a_system_job_is_wanted_everywhere() -> None:
+    assert "on every client" in scheduling._wanted(stub(everywhere=True), "running")
+
+
+def test_a_purged_job_has_no_instances_and_a_parent_has_those_of_its_children() -> None:
+    job = stub(spec={}, launches="", **{"nomad.job.side_effect": refusal(404), "_changes.listed": None})
+    job._changes.has_changes = False
+    assert not _JobNow.read(job, "web").allocations
+    job.configure_mock(
+        launches="periodic", children=lambda: [{"ID": "a"}], **{"nomad.job_allocations.return_value": ["b"]}
+    )
+    _JobNow.read(job, "web")
+    job._changes.see.assert_called_once_with(["b"])
+
+
+def test_the_unit_of_a_confined_client_is_read(fake: Any) -> None:
+    client = host(
+        survey=lambda: {"nomad": stub(unit="nomad.service")}, run=shell({"systemctl cat": "ProtectSystem=strict"})
+    )
+    assert "ProtectSystem" in with_confinement(client, Broken("permission denied")).reason

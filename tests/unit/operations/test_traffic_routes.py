@@ -1,13 +1,15 @@
 # mypy: disable-error-code="attr-defined"
 """Which instances get requests, and from where. tests/rollout sends real ones."""
 
+import errno
+from itertools import count
 from typing import Any
 
 import pytest
 from detectors.case import cluster_of, host, refusal, stub
 
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.operations.http_traffic import discovery, routes
+from nomad_testkit.operations.http_traffic import discovery, flow, routes, senders
 from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
 from nomad_testkit.operations.http_traffic.routes import HERE, OTHER_HOSTS, OWN_HOST, Routes
 from nomad_testkit.operations.http_traffic.senders import OK, REFUSED, UNMEASURED, Outcome, Request
@@ -98,3 +100,23 @@ def test_an_unknown_state_is_not_an_absence(nomad: Any) -> None:
 @pytest.mark.parametrize(("service", "why"), [("web", "no instance passes"), ("wep", "not registered in Nomad")])
 def test_an_absence_is_explained(service: str, why: str) -> None:
     assert why in Discovery(stub(agents=["nomad"], **{"nomad.services": lambda: ["web"]}), service).explain_absence()
+
+
+def test_a_lack_of_this_machine_loses_no_request() -> None:
+    assert senders._of_error(OSError(errno.EMFILE, "Too many open files"), 0).cause == UNMEASURED
+
+
+@pytest.mark.parametrize(("has_started", "why"), [(False, "it did not start"), (True, "it stopped responding")])
+def test_a_silent_sender_is_given_up(fake: Any, has_started: bool, why: str) -> None:
+    fake(senders, _SLACK=0)
+    sender = stub(failure="", _ids=count(), _in_flight={}, **{"_started.wait.return_value": has_started})
+    assert senders.HostSender.send(sender, Request("a", 80), 0).cause == UNMEASURED
+    assert sender.close.call_args_list[0].args == (why,)
+
+
+def test_the_end_of_a_host_is_noted_with_its_allocations(fake: Any) -> None:
+    fake(flow, note_hosts=(noted := stub()))
+    cluster = stub(hosts=[HOME], former_hosts=[])
+    cluster.refresh = lambda: cluster.former_hosts.append(cluster.hosts.pop())
+    flow.Traffic._follow_hosts(traffic := stub(_cluster=cluster))
+    assert (noted.called, traffic._allocations.look.called) == (True, True)

@@ -1,18 +1,19 @@
 # mypy: disable-error-code="attr-defined, union-attr"
 """The commands with which agents are restarted, reloaded and watched, and how their results are judged."""
 
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, shell, stub
+from detectors.case import cluster_of, host, refusal, shell, stub
 
 from nomad_testkit.cluster.check import NotLookedAt
-from nomad_testkit.errors import Cause, NothingLookedAt
+from nomad_testkit.errors import AgentApiError, Cause, NothingLookedAt
 from nomad_testkit.scenarios import timers
-from nomad_testkit.scenarios.actions import certificates, tasks
+from nomad_testkit.scenarios.actions import certificates, reloads, tasks
 from nomad_testkit.scenarios.actions.results import Action, Trial
 from nomad_testkit.scenarios.basics import restarts, supervisors, workload
-from nomad_testkit.scenarios.reboot import coming_back, expected
+from nomad_testkit.scenarios.reboot import coming_back, expected, next_boot
 from nomad_testkit.scenarios.rollout import rehearsal
 from nomad_testkit.wait import Broken, Ok
 
@@ -101,3 +102,45 @@ def test_a_rollout_has_to_keep_containers_reachable(fake: Any, driver: str, lack
     fake(rehearsal, ready_clients=lambda _: [{"ID": "n1"}], drivers_of=lambda _: [driver], try_calls=stub())
     fake(rehearsal, http_probes=lambda _: [stub(driver=driver, bridge=False)])
     assert rehearsal._containers_respond(cluster_of([], [host()], lacks)) == expected
+
+
+def test_a_unit_without_a_reload_is_not_judged() -> None:
+    seen = stub(state_before="", has_exited=False, can_reload=False)
+    assert isinstance(reloads.judge_reload(seen), NotLookedAt)
+
+
+@pytest.mark.parametrize(("agent", "reloaded"), [("consul", [True]), ("nomad", [True, False])])
+def test_a_failed_second_reload_ends_the_attempt(agent: str, reloaded: list[bool]) -> None:
+    attempt = stub(_agent=agent, _reload=stub(side_effect=reloaded), _reload_by_api=lambda: "invalid")
+    reloads._Reload._reload_twice(attempt, stub(), await_signal=True)
+    attempt._ask_agent.assert_not_called()
+
+
+def test_a_client_has_to_have_everything_again_after_its_first_job(fake: Any) -> None:
+    fake(coming_back, wait_until=stub(), _run_job=lambda *_: True)
+    client = host()
+    assert coming_back.failure_of(cluster_of([], [client]), client, stub(), 1) is None
+    assert coming_back.wait_until.call_count == 2
+
+
+def test_a_change_has_to_last_before_it_counts(fake: Any) -> None:
+    fake(next_boot, read_starts=stub(), changes=stub(side_effect=[["a change"], []]), is_starting=lambda *_: False)
+    fake(next_boot, _first_starts={(client := host()): stub()}, _GRACE=1e6)
+    assert next_boot._changes_on(stub(), client) == []
+
+
+@pytest.mark.parametrize("message", ['key "a" not found in keyring', "No cluster leader"])
+def test_only_a_lost_key_makes_a_variable_unreadable(message: str) -> None:
+    cluster = stub(**{"nomad.in_namespace.return_value.variable.side_effect": refusal(500, message)})
+    with nullcontext() if "keyring" in message else pytest.raises(AgentApiError):
+        assert not rehearsal._is_readable(cluster, {"Namespace": "default", "Path": "a"})
+
+
+def test_a_rollouts_baseline_has_a_complete_record_unless_the_cluster_is_shared(fake: Any) -> None:
+    fake(rehearsal, audit=stub(), stored_objects=stub(), _strangers=stub(), Observer=stub())
+    cluster = cluster_of([], [], ["nomad"])
+    observer = rehearsal._observing(cluster)
+    assert rehearsal._baseline(cluster, observer).clients == {}
+    observer.complete.assert_called_once()
+    cluster.nomad.nodes.assert_not_called()
+    assert rehearsal._observing(cluster_of([], [], ["dedicated"])) is None

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from detectors.case import cluster_of, host, refusal, stub
 
+from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.lookups import Datum
 from nomad_testkit.jobs.specifications import Specification
 from nomad_testkit.scenarios.jobs import placeholders, prerequisites
@@ -134,3 +135,11 @@ def test_a_specification_that_could_harm_or_is_needless_is_not_applied(
     fake(prerequisites.substitutions, state=lambda line, _: stated.append(line))
     assert apply(tmp_path, kind, name, **cluster) == commands == []
     assert [why in line for line in stated] == [True] * bool(why)
+
+
+def test_a_specification_that_cannot_be_read_is_not_overwritten() -> None:
+    specifications = prerequisites.Specifications(stub(**{"nomad.get.side_effect": refusal(403)}), [], ExitStack())
+    variable = Specification(Path("a.hcl"), "variable", "nomad/jobs")
+    with pytest.raises(AgentApiError):
+        specifications._exists(variable, "a")
+    assert specifications._name(variable) == "nomad/jobs"

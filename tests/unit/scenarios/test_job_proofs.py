@@ -7,19 +7,22 @@ from typing import Any
 
 import pytest
 from detectors.case import cluster_of, host, shell, stub
-from detectors.jobs import SPEC, Project
+from detectors.jobs import SETTLE, SPEC, Project, Watched
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState
-from nomad_testkit.errors import CheckFailed, UsageError
+from nomad_testkit.checks.service_health import ServiceInstance
+from nomad_testkit.errors import CheckFailed, DeployError, UsageError
 from nomad_testkit.scenarios.jobs import (
     conclusions,
+    health,
     markers,
     outages,
     pages,
     prerequisites,
     proof,
     rows,
+    shortfalls,
     sources,
     verdicts,
     view,
@@ -193,3 +196,29 @@ def test_a_ports_scheme_is_that_of_its_check_or_its_response(
     root = pages._root(stub(), [stub(scheme=one) for one in checked])
     assert (root and root.scheme) == scheme
     assert pages._root(stub(caller=None), [stub()]) is None
+
+
+def test_an_evaluation_does_not_restart_the_time_to_settle(fake: Any) -> None:
+    watched = Watched().look()
+    fake(proof, awaits_scheduler=lambda _: True)
+    watched.look(1, verdict=Pending("the scheduler has not looked at it yet"))
+    fake(proof, awaits_scheduler=lambda _: False)
+    watched.look(SETTLE, verdict=Ok("it runs")).look(1).shows("it has settled", WORKS, over_in=0)
+
+
+def test_an_instance_in_nomads_own_catalog_is_found(fake: Any) -> None:
+    group = {"Name": "web", "Services": [{"Name": "web", "Provider": "nomad"}], "Tasks": []}
+    job = stub(spec=SPEC | {"TaskGroups": [group]}, services=["web"], **{"nomad.get.return_value": [{"AllocID": "a"}]})
+    fake(ServiceInstance, of_nomad=lambda _, entry: entry["AllocID"])
+    assert list(map(str, health.instances_of(stub(), job, [ALLOC]))) == ["a"]
+
+
+def test_an_abandoned_change_names_the_jobs_that_it_could_not_judge(fake: Any) -> None:
+    fake(verdicts.stopped, failure_on_new_hosts=lambda *_: "")
+    error = DeployError("it stopped")
+    Project(WORKS).judged("it stops", NOT_JUDGED, change=stub(side_effect=error))
+    assert "not judged, since the rollout stopped: web" in str(error)
+
+
+def test_a_batch_job_that_cannot_go_on_does_not_run_quietly() -> None:
+    assert not shortfalls.runs_quietly(JobState("running"), Pending("it waits"))

@@ -137,3 +137,8 @@ def test_the_cause_begins_with_the_version() -> None:
         "launch template version $Default does not follow the template's changes, "
         "so new hosts get the old AMI and user data"
     )
+
+
+def test_a_group_on_the_default_version_may_also_move_that() -> None:
+    (result,) = judge_next_hosts({"a": NextHost(STUCK)}, {"a": FOLLOWS})
+    assert "update_default_version" in result.remedy

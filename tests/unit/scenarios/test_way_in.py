@@ -179,3 +179,27 @@ def test_no_target_in_service_never_counts_as_working() -> None:
     first = night(none, embedded=False)
     assert first.passed
     assert not [one for one in first.remembered if one.outcome == PASSED and "listener" in one.subject]
+
+
+def test_a_server_error_of_the_balancer_alone_is_an_obstacle() -> None:
+    obstacle = diagnose(Balancer("a", CLASSIC, [ROUTE]), ROUTE, replace(GOOD, through=Response(502)), ())
+    assert obstacle == Obstacle(Kind.UNCLEAR, "a request gets 502", "although the host itself responds with 200")
+
+
+def test_a_job_that_has_never_worked_excuses_no_route_that_has() -> None:
+    last = night(GOOD, other="not judged")
+    (failure,) = night(down(check=Response(502)), last, other="not judged").failures
+    assert failure.subject == "load-balancer: aws_elb.web"
+
+
+def test_a_new_route_without_its_job_is_stated_as_not_tested(fake: Any) -> None:
+    fake(verdicts, emit=(events := list[CheckEvent]()).append)
+    services = stub(down_at=lambda *_, **__: ["web"])
+    trial_of(services=services).conclude(Observation(), Obstacle(Kind.ABSENT, ""))
+    assert [event.why_not for event in events] == ["needs the job web"]
+    assert trial_of(replace(ROUTE, pool=None), services)._jobs_down(Obstacle(Kind.ABSENT, "")) == []
+
+
+def test_a_failure_with_a_server_error_follows_that_of_its_job() -> None:
+    trial = trial_of(services=stub(failures_behind=lambda _: ["job-1"]))
+    assert trial._failure(Obstacle(Kind.SERVER_ERROR, "")).follows == ("job-1",)
