@@ -14,7 +14,13 @@ from coverage import Coverage
 from ways_to_fail import ways_in
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-FLOORS = {"audit": (100, 96), "checks": (100, 95), "scenarios": (99, 93), "operations": (97, 90), "baseline": (98, 97)}
+FLOORS = {
+    "audit": (100, 96),
+    "checks": (100, 96),
+    "scenarios": (100, 93),
+    "operations": (100, 90),
+    "baseline": (100, 97),
+}
 """For each package, the least percent of its ways to fail, and of its statements and branches. Raise them freely."""
 TESTS = [
     *(f"tests/unit/{package}" for package in FLOORS),

@@ -240,7 +240,9 @@ def test_a_unit_that_is_down_once_is_watched() -> None:
     assert merging.over_time([down]).doubtful == {("errors app.service", merging.UNIT_FAILURE)}
 
 
-def test_the_wait_for_metrics_ends_with_the_wanted_interval(watch: Any) -> None:
+def test_the_wait_for_metrics_ends_with_the_wanted_interval(watch: Any, fake: Any) -> None:
     watching = watch(Look())
-    watching._await_metrics(deadline := Deadline.after(60), dict.fromkeys(watching._intervals, 1))
-    assert not deadline.passed
+    published = {one: iter(["12:00", "12:10", "12:20"]) for one in (CLIENT, OTHER)}
+    fake(observer, metrics_of=lambda one, _: (next(published[one]), {}))
+    watching._await_metrics(Deadline.after(60), dict.fromkeys(watching._intervals, 2))
+    assert list(watching._intervals[CLIENT, "nomad"]) == ["12:00", "12:10"]

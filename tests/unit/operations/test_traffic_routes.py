@@ -13,6 +13,7 @@ from nomad_testkit.operations.http_traffic import discovery, flow, routes, sende
 from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
 from nomad_testkit.operations.http_traffic.routes import HERE, OTHER_HOSTS, OWN_HOST, Routes
 from nomad_testkit.operations.http_traffic.senders import OK, REFUSED, UNMEASURED, Outcome, Request
+from nomad_testkit.wait import Ok, Pending
 
 HOME = host(address="192.0.2.1", addresses={"172.31.0.5"}, ssh="home")
 SERVER = host("servers-1", ssh="server")
@@ -120,3 +121,11 @@ def test_the_end_of_a_host_is_noted_with_its_allocations(fake: Any) -> None:
     cluster.refresh = lambda: cluster.former_hosts.append(cluster.hosts.pop())
     flow.Traffic._follow_hosts(traffic := stub(_cluster=cluster))
     assert (noted.called, traffic._allocations.look.called) == (True, True)
+
+
+@pytest.mark.parametrize(("drains", "fails"), [(Ok(None), False), (Pending("clients-0 is shutting down"), True)])
+def test_traffic_fails_if_its_drains_stay_unknown(fake: Any, drains: Any, fails: bool) -> None:
+    fake(flow, WITHIN=0)
+    traffic = stub(_threads=[stub()], _endpoints=[], _in_flight=[], _failures=[], _find_undrained=lambda: drains)
+    flow.Traffic._finish(traffic)
+    assert ("clients-0 is shutting down" in "".join(traffic._failures)) == fails
