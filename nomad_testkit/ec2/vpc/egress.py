@@ -30,7 +30,11 @@ def open_egress(cloud_pid: int) -> subprocess.Popen[bytes]:
         with os.fdopen(done, "wb"):
             process = subprocess.Popen(
                 [
-                    *("setpriv", "--pdeathsig", "KILL", "slirp4netns", "--configure", "--mtu=1500", f"--cidr={_BLOCK}"),
+                    *("setpriv", "--pdeathsig", "KILL"),
+                    # Its sandbox mounts over /tmp and detaches the old root, having made only / private. Where
+                    # mounts are shared, as systemd makes them, both would happen to the machine too.
+                    *("unshare", "--mount", "--propagation=private"),
+                    *("slirp4netns", "--configure", "--mtu=1500", f"--cidr={_BLOCK}"),
                     *("--disable-host-loopback", "--enable-sandbox", f"--ready-fd={done}"),
                     *(str(cloud_pid), INTERNET_LINK),
                 ],
