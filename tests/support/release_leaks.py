@@ -9,6 +9,8 @@ from nomad_testkit.redaction import redact
 
 _KEY_ID, _EXAMPLE_KEY_ID = re.compile(r"\bA[KS]IA[A-Z0-9]{16}\b"), "AKIAIOSFODNN7EXAMPLE"
 _HOST = re.compile(r"\b[a-z]+://(?:[^/\s\"@]*@)?([\w.-]*\w)")
+_FILE_MODE = re.compile(r'"/[^"\n]*": "[0-7]{4}"')
+"""In a baseline. That of /etc/security/opasswd looks like a password."""
 _OWN_NETWORKS = tuple(map(ip_network, ("127.0.0.0/8", "172.31.0.0/16", "10.77.0.0/24")))
 """Those of the embedded EC2, and of `PlainCluster`."""
 
@@ -59,6 +61,7 @@ def leaks(folder: Path, public_hosts: set[str]) -> Iterator[str]:
     """Yield each secret, and each host that is not known to be public, with its file."""
     for file in _files(folder):
         name, text = file.relative_to(folder), file.read_text(encoding="latin-1").replace(_EXAMPLE_KEY_ID, "")
+        text = _FILE_MODE.sub("", text)
         unknown = set(_HOST.findall(text)) - public_hosts
         yield from (f"{name} has the host {host}" for host in sorted(unknown) if not _is_simulated(host))
         for line in sorted(set(redact(text).splitlines()) - set(text.splitlines())):
