@@ -56,7 +56,6 @@ _DPKG_OPTIONS = (
 )
 # Debian's installer begins with a merged /usr, too; without this, the package that merges it later brings all of Perl.
 _MERGED_USR = Path("/usr/share/mmdebstrap/hooks/merged-usr")
-_HOOKS = (f"--hook-dir={_MERGED_USR}",) if _MERGED_USR.is_dir() else ()
 _FILES = Path(__file__).with_name("image_files")
 NAME = f"debian-12-{machine_architecture()}-nomad-testkit"
 """In the format of Debian's own names (https://wiki.debian.org/Cloud/AmazonEC2Image/Bookworm)."""
@@ -72,9 +71,15 @@ def preflight() -> list[Requirement]:
     return lacking
 
 
+def _hooks() -> tuple[str, ...]:
+    """Return the options for mmdebstrap's own hooks, which `doctor --fix` installs after this module is imported."""
+    return (f"--hook-dir={_MERGED_USR}",) if _MERGED_USR.is_dir() else ()
+
+
 def image_key() -> dict[str, str]:
     """Return everything that determines the base image; equal keys mean equal images."""
-    digest = hashlib.sha256("\0".join((*PACKAGES, *_DPKG_OPTIONS, *_HOOKS, *apt_sources.DEBIAN.lines(), "")).encode())
+    recipe = (*PACKAGES, *_DPKG_OPTIONS, *_hooks(), *apt_sources.DEBIAN.lines(), "")
+    digest = hashlib.sha256("\0".join(recipe).encode())
     for path in sorted(_FILES.rglob("*")):
         if path.is_file():
             digest.update(f"{path.relative_to(_FILES)}\0".encode() + path.read_bytes())
@@ -124,7 +129,7 @@ def _make(folder: Path, progress: Progress) -> None:
         "mmdebstrap",
         "--mode=root",
         "--variant=minbase",
-        *_HOOKS,
+        *_hooks(),
         f"--include={','.join(PACKAGES)}",
         *(f"--dpkgopt={option}" for option in _DPKG_OPTIONS),
         f'--customize-hook=/bin/sh {shlex.quote(str(_FILES / "customize.sh"))} "$1"',
