@@ -52,8 +52,6 @@ def environment(
             "CHECKPOINT_DISABLE": "1",
             "TF_IN_AUTOMATION": "1",
             "TF_INPUT": "0",
-            # The cache may leave the lock file incomplete; the file is thrown away with its copy.
-            "TF_PLUGIN_CACHE_MAY_BREAK_DEPENDENCY_LOCK_FILE": "1",
         }
         | {f"{RUN_DEFAULT_TAG}{key}": value for key, value in tags.items()}
         | {f"{VARIABLE}{name}": value for name, value in variables.items()}

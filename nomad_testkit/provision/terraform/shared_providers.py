@@ -48,7 +48,7 @@ class Installed:
     address: str
     version: str
     configuration: str
-    """A checksum of the files of all modules."""
+    """A checksum of the files of all modules, and of the locked versions."""
     asked: str
     """Its block in the lock file before that `init`; empty without one."""
     locked: str
@@ -72,13 +72,18 @@ class Installation:
         self._configuration = ""
         self._reused: dict[str, Installed] = {}
         if self._note and (root := Module.read(directory, installed=True)).is_complete:
-            self._configuration = _checksum(root)
+            self._configuration = _checksum(root, self._asked)
         else:
             self._note = None
         if may_reuse and not (directory / _INSTALLED).exists():
             for one in self._known():
                 if one.fits(self._configuration, self._asked.get(one.address)) and _is_cached(one):
                     self._reused.setdefault(one.address, one)
+
+    @property
+    def reused(self) -> list[str]:
+        """The addresses of the providers that `init` leaves alone."""
+        return list(self._reused)
 
     @property
     def environment(self) -> dict[str, str]:
@@ -121,10 +126,12 @@ def _is_cached(provider: Installed) -> bool:
     return all(Path(package).is_dir() for package in provider.packages.values())
 
 
-def _checksum(root: Module) -> str:
+def _checksum(root: Module, asked: Mapping[str, Locked]) -> str:
     files = [
         (module.prefix, file.name, hashlib.sha256(file.read_bytes()).hexdigest())
         for module in root.walk()
         for file in source_files(module.folder)
     ]
-    return hashlib.sha256(json.dumps(files).encode()).hexdigest()
+    # OpenTofu also honours the version that is locked for a provider's address in Terraform's registry.
+    versions = {address: locked.version for address, locked in asked.items()}
+    return hashlib.sha256(json.dumps([files, versions], sort_keys=True).encode()).hexdigest()

@@ -28,6 +28,7 @@ from nomad_testkit.files.formats import numbered, read_facts
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import replace_private, write_private
 from nomad_testkit.hcl.var_files import in_file, is_json, read_text
+from nomad_testkit.provision.terraform.checksums import Checksums
 from nomad_testkit.provision.terraform.config.configuration import Configuration, reach, root
 from nomad_testkit.provision.terraform.config.job_resources import stand_in_address
 from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, SELECTION, SUFFIXES, Module
@@ -267,10 +268,15 @@ class Workspace:
         # Concurrent downloads corrupt the provider cache.
         with lock.holding("another run to download its providers", deadline=deadline):
             installation = Installation(self.directory, runner.environment, may_reuse=may_reuse)
-            runner = replace(runner, environment={**runner.environment, **installation.environment})
+            checksums = Checksums(self.directory, plugins, runner.tool, left_alone=installation.reused)
+            with errors_as(TerraformError, f"the lock file of {self.origin} cannot be completed", OSError):
+                checksums.recall()
+            more = installation.environment | checksums.environment
+            runner = replace(runner, environment={**runner.environment, **more})
             status, said = runner.work(arguments, deadline=deadline, progress=progress)
             if not status:
                 with errors_as(TerraformError, f"the providers of {self.origin} cannot be linked", OSError):
+                    checksums.remember()
                     installation.complete()
             prune_providers(plugins, self.directory, progress)
             return status, said

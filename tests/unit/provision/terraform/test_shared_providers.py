@@ -20,6 +20,10 @@ def lock(version="6.0.0", hashes=""):
     return f'provider "{AWS}" {{\n  version = "{version}"\n{listed}}}\n'
 
 
+def lock_of_terraform(version="6.0.0"):
+    return lock(version).replace("opentofu.org", "terraform.io")
+
+
 def copy(folder, locked="", module='resource "aws_vpc" "a" {}'):
     write(folder, main=MAIN, **{"a/main.tf": module})
     if locked:
@@ -59,6 +63,8 @@ def _shared(tmp_path):
         ({"locked": lock(hashes="zh:a")}, {"locked": lock(hashes="zh:a"), "module": ""}, True),
         ({"locked": lock(hashes="zh:a")}, {"locked": lock(hashes="zh:b")}, False),
         ({"locked": lock()}, {}, False),  # without the lock, the latest version is wanted
+        ({"locked": lock_of_terraform()}, {"locked": lock_of_terraform()}, True),
+        ({"locked": lock_of_terraform()}, {"locked": lock_of_terraform("5.0.0")}, False),
     ],
 )
 def test_a_provider_is_reused_only_if_init_would_choose_and_verify_the_same(tmp_path, first, second, is_reused):
