@@ -43,7 +43,7 @@ def _have_a_red_night_and_repair(runner: Runner, good_ami: str) -> None:
 def test_a_red_and_a_green_night_follow_one_of_the_last_release(runner: Runner, tmp_path: Path) -> None:
     set_up(runner)
     good = night(runner, is_green=True, venv=installed(LAST_RELEASE, tmp_path).programs.parent)
-    assert {*warnings(runner)} - {"single-server"} == {*WARNINGS}  # which release 0.8 reports of its own resizing
+    assert warnings(runner) == WARNINGS
     _have_a_red_night_and_repair(runner, good["ami"])
 
     harmless = "echo 'client { reserved { memory = 128 } }' > /etc/nomad.d/reserved.hcl"

@@ -26,6 +26,7 @@ from unittest.mock import Mock
 import click
 import pytest
 import release_surface
+from earlier_releases import releases_with
 from packaging.version import Version
 
 from nomad_testkit import Cluster, Example, Settings, __version__, audit
@@ -35,7 +36,7 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.embedded.imported import imported_images
 
 HERE = Path(__file__).parent
-RELEASES = sorted(path.parent.name for path in HERE.glob("*/surface.txt"))
+RELEASES = releases_with("surface.txt")
 CORRECTED = {
     "nomad_testkit.checks.ClusterView.obstacles(self)": "views may have them, and need not",
     "nomad_testkit.checks.base.ClusterView.obstacles(self)": "views may have them, and need not",
