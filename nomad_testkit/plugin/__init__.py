@@ -52,6 +52,7 @@ PARTS = (
     "nomad_testkit.plugin.recovery_hooks",
     "nomad_testkit.plugin.report_hooks",
     "nomad_testkit.plugin.substitution_hooks",
+    "nomad_testkit.plugin.sudo_hooks",
     "nomad_testkit.plugin.suites",
     "nomad_testkit.plugin.trial_hooks",
     "nomad_testkit.plugin.turn_hooks",

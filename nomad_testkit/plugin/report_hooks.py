@@ -68,16 +68,6 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Reporter(config), "nomad_testkit.reporter")
 
 
-def pytest_unconfigure(config: pytest.Config) -> None:
-    """Leave the cache of a night's session to the user behind sudo, whose own pytest has to write there."""
-    cache = config.rootpath / ".pytest_cache"
-    if is_night(config) and cache.is_dir() and not cache.is_symlink():
-        from nomad_testkit.files.ownership import return_to_caller
-
-        for path in (cache, *sorted(cache.rglob("*"))):
-            return_to_caller(path)
-
-
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Listen to events if a test uses a cluster or a page is written."""
     config = session.config

@@ -48,6 +48,16 @@ def test_a_nights_session_leaves_its_files_to_the_user(repository: Path) -> None
     assert not_the_users(repository) == []
 
 
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_plain_pytest_leaves_its_caches_to_the_user(repository: Path, workers: str) -> None:
+    (repository / "test_mine.py").write_text("def test_it(): assert True")
+    os.chown(repository / "test_mine.py", USER, USER)
+    environment = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
+    subprocess.run([sys.executable, "-m", "pytest", "--rootdir=.", "-n", workers], env=environment, check=True)
+    assert {".pytest_cache", "__pycache__"} <= {path.name for path in repository.iterdir()}
+    assert not_the_users(repository) == []
+
+
 def test_a_baseline_keeps_its_owner_and_mode(repository: Path) -> None:
     (file := repository / "notes").chmod(0o664)
     os.chown(file, 12, 13)
