@@ -61,7 +61,7 @@ class Snapshot:
         self._linked: list[Path] = []
         self._repositories: list[Path] = []
         self._add_directory(Path(top.anchor), has_room=False)
-        for repository in self._repositories:
+        for repository in sorted(self._repositories, reverse=True):  # the status of each includes its submodules
             linked = [str(path.relative_to(repository)) for path in self._linked if path.is_relative_to(repository)]
             freeze(repository, self.place_of(repository), linked)
 

@@ -6,6 +6,7 @@ import json
 import re
 import shutil
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
@@ -14,12 +15,20 @@ from nomad_testkit.files.git.command import Clone
 _COPIED_FILES = ("HEAD", "index", "packed-refs", "shallow", "config", "config.worktree")
 _COPIED_DIRECTORIES = ("refs", "reftable", "info")
 _LEFT_OUT = re.compile(r"objects|commondir|gitdir|worktrees|logs|.*_HEAD|.*\.lock")
-_CORE = "[core]\nbare = false\nworktree = ..\nfsmonitor = false\ncheckStat = minimal\ntrustctime = false\n"
+_CORE = {
+    "core.bare": "false",
+    "core.worktree": "..",
+    "core.fsmonitor": "false",
+    "core.checkstat": "minimal",
+    "core.trustctime": "false",
+}
 """A copied file has the time and the size of its original, but not its inode."""
+_ABOUT_FILES = r"^(core|filter|attr)\."
+"""The settings by which git converts, compares and ignores files."""
 
 
 def freeze(top: Path, copy: Path, linked: Sequence[str]) -> None:
-    """Create it. The `linked` paths are not copied, and must not look changed. Raise TestkitError and OSError."""
+    """Create it. Only what the user has edited looks changed; `linked` is not copied. Raise TestkitError, OSError."""
     clone, folder = Clone(top), copy / ".git"
     try:
         own, common = (top / line for line in clone.git("rev-parse", "--git-dir", "--git-common-dir").splitlines())
@@ -43,7 +52,12 @@ def freeze(top: Path, copy: Path, linked: Sequence[str]) -> None:
     frozen = Clone(copy)
     if commit and frozen.answer("rev-parse", "HEAD") != commit:  # a reftable has the HEAD of the main worktree
         frozen.git("-c", "core.hooksPath=/dev/null", "update-ref", "--no-deref", "HEAD", commit)
+    _read_files_alike(clone, frozen)
     _hide_links(clone, frozen, linked)
+    with suppress(TestkitError):  # such as a filter that fails, in the user's directory too
+        # The copy has other targets in its absolute links, and no __pycache__.
+        if edited := _edited(frozen):
+            _assume_unchanged(frozen, edited - _edited(clone))
 
 
 def _configure(clone: Clone, folder: Path) -> None:
@@ -51,10 +65,19 @@ def _configure(clone: Clone, folder: Path) -> None:
     origins = clone.answer("config", "--local", "--includes", "--show-origin", "--name-only", "--list", "-z")
     files = dict.fromkeys(clone.top / origin.removeprefix("file:") for origin in origins.split("\0")[:-1:2])
     includes = "".join(f"[include]\npath = {json.dumps(str(file), ensure_ascii=False)}\n" for file in list(files)[1:])
+    core = "".join(f"{key.removeprefix('core.')} = {value}\n" for key, value in _CORE.items())
     for name, more in (("config", includes), ("config.worktree", "")):
         if (folder / name).exists():
             with (folder / name).open("a") as config:
-                config.write(f"\n{more}{_CORE}")
+                config.write(f"\n{more}[core]\n{core}")
+
+
+def _read_files_alike(clone: Clone, frozen: Clone) -> None:
+    """Add what the user's or the system's configuration sets only for the user's directory, such as core.autocrlf."""
+    wanted, found = (dict(one.config("--get-regexp", _ABOUT_FILES)) for one in (clone, frozen))
+    for key, value in wanted.items():
+        if found.get(key) != value and key not in _CORE:
+            frozen.git("config", "--local", "--add", key, value)
 
 
 def _hide_links(clone: Clone, frozen: Clone, linked: Sequence[str]) -> None:
@@ -65,11 +88,19 @@ def _hide_links(clone: Clone, frozen: Clone, linked: Sequence[str]) -> None:
         exclude.writelines("\n/" + re.sub(r"[\\*?\[ ]", r"\\\g<0>", name) for name in linked)
     links = set(linked)
     tracked = {name for name in frozen.entries() if _is_below(name, links)}
-    if not tracked:
-        return
-    edited = {line[3:] for line in clone.git("status", "--porcelain", "--no-renames", "-uno", "-z").split("\0")}
-    names = "".join(f"{name}\0" for name in tracked - edited)
-    frozen.git("-c", "core.splitIndex=false", "update-index", "--assume-unchanged", "-z", "--stdin", stdin=names)
+    if tracked:
+        _assume_unchanged(frozen, tracked - _edited(clone))
+
+
+def _edited(clone: Clone) -> set[str]:
+    """List the tracked files that differ from the index."""
+    lines = clone.git("status", "--porcelain", "--no-renames", "-uno", "-z").split("\0")[:-1]
+    return {line[3:] for line in lines if line[1] != " "}
+
+
+def _assume_unchanged(frozen: Clone, names: set[str]) -> None:
+    paths = "".join(f"{name}\0" for name in names)
+    frozen.git("-c", "core.splitIndex=false", "update-index", "--assume-unchanged", "-z", "--stdin", stdin=paths)
 
 
 def _is_below(name: str, paths: set[str]) -> bool:

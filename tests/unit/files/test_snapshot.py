@@ -109,3 +109,46 @@ def test_absolute_paths_lead_to_the_copy_and_are_shown_as_the_owners(top, take):
     option = f"--a={top}/a.tf --b={top}/venv/lib.py --c={top}2/a.tf"
     assert snapshot.moved(option) == f"--a={copy}/a.tf --b={top}/venv/lib.py --c={top}2/a.tf"
     assert with_users_paths(snapshot.moved(option)) == option
+
+
+def with_absolute_link(top):
+    (top / "link.tf").symlink_to(top / "a.tf")
+
+
+def with_bytecode(top):
+    save({"__pycache__/a.pyc": ""})
+
+
+def with_link_in_a_submodule(top):
+    shutil.copytree(top, top.with_name("module"))
+    git(top, "-c", "protocol.file.allow=always", "submodule", "add", "-q", str(top.with_name("module")), "module")
+    (top / "module/link.tf").symlink_to(top / "a.tf")
+    commit_all(top / "module")
+
+
+@pytest.mark.parametrize("arrange", [with_absolute_link, with_bytecode, with_link_in_a_submodule])
+@pytest.mark.parametrize("edits", [{}, {"a.tf": "edited"}])
+def test_only_what_the_owner_has_edited_looks_edited(top, take, arrange, edits):
+    arrange(top)
+    git(top, "add", "--force", "--all", "--", ":!a.tfvars")
+    commit_all(top)
+    save(edits)
+    assert git(take(top)[1], "status", "--porcelain") == (" M a.tf\n" if edits else "")
+
+
+def test_a_link_that_the_owner_has_changed_looks_edited(top, take):
+    with_absolute_link(top)
+    commit_all(top)
+    (top / "link.tf").unlink()
+    (top / "link.tf").symlink_to(top / "a.tfvars")
+    assert git(take(top)[1], "status", "--porcelain") == " M link.tf\n"
+
+
+@pytest.mark.parametrize(("afterwards", "removed"), [("", "1"), ("[core]\nautocrlf = false\n", "2")])
+def test_a_global_setting_for_the_owners_directory_holds_in_the_copy(top, take, monkeypatch, afterwards, removed):
+    included = f'[includeIf "gitdir:{top}/"]\npath = team.config\n'
+    save({"../team.config": "[core]\nautocrlf = true\n", "../global.config": included + afterwards, "a.tf": "1\n2\n"})
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(top.with_name("global.config")))
+    commit_all(top)
+    (top / "a.tf").write_bytes(b"1\r\n3\r\n")
+    assert git(take(top)[1], "diff", "--numstat").split() == [removed, removed, "a.tf"]
