@@ -59,12 +59,13 @@ class Cache:
         key: Mapping[str, str],
         make: Callable[[Path], Any],
         progress: Progress = logger.info,
+        what: str = "",
     ) -> Path:
         """Return the content folder of the entry for `key`; `make` makes it if it is missing or damaged.
 
         `make` fills an empty folder (mode 0755) on the same file system. The entry appears as a whole when `make`
         returns; if it raises, nothing is left. If two runs want the same entry, one makes it, and the other reports to
-        `progress` which process it waits for.
+        `progress` that it waits for `what`, by default the kind.
 
         Raises CacheError if the folder cannot be written or the disk is full, and any error of `make`.
         """
@@ -74,7 +75,7 @@ class Cache:
             _remove_leftovers(folder.parent)
         if (content := self.find(kind, key)) is not None:
             return content
-        with self._locked(folder, progress):
+        with self._locked(folder, what or f"the {kind.replace('-', ' ')}", progress):
             # Another run may have made it while this one waited.
             if self.find(kind, key) is None:
                 self._make(folder, key, make)
@@ -132,12 +133,12 @@ class Cache:
             shutil.rmtree(making, ignore_errors=True)
 
     @contextmanager
-    def _locked(self, folder: Path, progress: Progress) -> Iterator[None]:
+    def _locked(self, folder: Path, what: str, progress: Progress) -> Iterator[None]:
         lock = FileLock(_lock_path(folder))
         with self._explained(folder):
             if not lock.try_acquire():
                 maker = lock.path.read_text() or "another process"
-                progress(f"waiting for {maker} to make {folder.parent.name}")
+                progress(f"waiting for {what}, which {maker} is already making")
                 try:
                     lock.acquire("another run to make it", deadline=Deadline.after(_LOCK_SECONDS))
                 except WaitTimeout:

@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.events import Progress
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.programs import complete
 
@@ -29,3 +30,15 @@ def verify_signature(
 
 def mib(size: int) -> str:
     return f"{size / 2**20:.0f} MiB"
+
+
+def with_reason(progress: Progress, why: str) -> Progress:
+    """Return the progress of a fallback: its first line, which says what is done instead, also says why."""
+    prefix = f"{why}; "
+
+    def report(line: str) -> None:
+        nonlocal prefix
+        line, prefix = prefix + line, ""
+        progress(line)
+
+    return report

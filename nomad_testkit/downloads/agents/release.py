@@ -12,6 +12,7 @@ import zipfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
+from urllib.parse import urlsplit
 
 from nomad_testkit.downloads.agents.binary import Product, sha256_of
 from nomad_testkit.downloads.agents.versions import finals, licence, newest
@@ -58,6 +59,14 @@ _PROGRESS_BYTES = 8 * 1024 * 1024
 
 class ReleaseUnavailable(AgentSourceError):
     """The site is unreachable or lacks this version, so another source may have it."""
+
+    unreachable = ""
+    """Why the site cannot be reached, in a few words; empty if it can."""
+
+    @property
+    def brief(self) -> str:
+        """The reason for a line of progress."""
+        return self.unreachable or f"no release: {self}"
 
 
 def site() -> str:
@@ -212,7 +221,11 @@ def _fetch(url: str, read: Callable[[Response], T], seconds: float = _SUMS_SECON
             raise ReleaseUnavailable(str(error)) from error
         except requests.RequestException as error:
             if not reached and not isinstance(error, requests.ReadTimeout):
-                raise ReleaseUnavailable(f"{url} cannot be reached ({root_cause(error)})") from error
+                why = root_cause(error)
+                unavailable = ReleaseUnavailable(f"{url} cannot be reached ({why})")
+                words = getattr(why, "strerror", None) or why
+                unavailable.unreachable = f"{urlsplit(url).hostname} cannot be reached ({words})"
+                raise unavailable from error
             failure = error
         time.sleep(_RETRY_SECONDS)
     raise ReleaseUnavailable(f"{url} stalled or broke off in {ATTEMPTS} attempts ({root_cause(failure)})") from failure

@@ -12,6 +12,7 @@ from nomad_testkit.downloads.agents.binary import Agent, AgentName, Source, requ
 from nomad_testkit.downloads.agents.versions import known
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.downloads.sites import with_reason
 from nomad_testkit.errors import AgentSourceError, Requirement, errors_as
 from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import numbered
@@ -65,19 +66,20 @@ def _get(
         return made("release", partial(release.download, name, version, sha256, progress=progress))
     except release.ReleaseUnavailable as error:
         reasons["Release"] = str(error)
-        progress(f"no release of {name} {version}: {error}")
+        why = error.brief
     if lacking := build.preflight(name, version):
         reasons["Build"] = _listed(lacking)
     # What conda-forge has beside the known versions is worth a question only where Go cannot build the version.
     if conda.has_package(name, version) or lacking:
         try:
-            return made("conda-forge", partial(conda.install, name, version, progress=progress))
+            return made("conda-forge", partial(conda.install, name, version, progress=with_reason(progress, why)))
         except conda.PackageUnavailable as error:
             reasons[conda.CHANNEL] = str(error)
-            progress(f"no package of {name} {version}: {error}")
+            why = f"no package: {error}"
     if lacking:
         raise AgentSourceError(f"{name} {version} is not available. {_obstacles(name, reasons)}")
-    return made("build", partial(golang.build, build.program(name, version), progress=progress, meanwhile=meanwhile))
+    program = build.program(name, version)
+    return made("build", partial(golang.build, program, progress=with_reason(progress, why), meanwhile=meanwhile))
 
 
 def next_source(name: AgentName, version: str | None, *, cache: Cache) -> Source | None:
@@ -189,7 +191,8 @@ def _made(
         # Hosts compare it after their download.
         (content / "agent.json").write_text(json.dumps(numbered({"sha256": sha256})))
 
-    return _entry(cache.get(_KIND, _key(name, version, source), make_checked, progress), name, version, source)
+    content = cache.get(_KIND, _key(name, version, source), make_checked, progress, what=f"{name} {version}")
+    return _entry(content, name, version, source)
 
 
 def _key(name: AgentName, version: str, source: Source) -> dict[str, str]:

@@ -9,6 +9,7 @@ from nomad_testkit.downloads.agents.binary import Tool, reported_version
 from nomad_testkit.downloads.agents.versions import project
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.downloads.sites import with_reason
 from nomad_testkit.errors import AgentSourceError
 from nomad_testkit.events import Progress
 
@@ -35,9 +36,9 @@ def get_tool(
             reasons = f"{name} {version} is not available. Release: {no_release}"
             if only_release:
                 raise ToolUnavailable(reasons) from no_release
-            progress(f"no release of {name} {version}: {no_release}")
+            why = no_release.brief
         try:
-            return conda.install(name, version, folder, progress)
+            return conda.install(name, version, folder, with_reason(progress, why))
         except conda.PackageUnavailable as no_package:
             raise ToolUnavailable(
                 f"{reasons}. {conda.CHANNEL}: {no_package}. Fix one of these, or put a {name} binary in PATH"
@@ -48,7 +49,7 @@ def get_tool(
         if found != (project(name), version):
             raise AgentSourceError(f"the download of {name} {version} is refused: it is {' '.join(found)}")
 
-    return (cache or Cache()).get(name, _key(version), make, progress) / name
+    return (cache or Cache()).get(name, _key(version), make, progress, what=f"{name} {version}") / name
 
 
 def _key(version: str) -> dict[str, str]:

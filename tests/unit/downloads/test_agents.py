@@ -5,14 +5,16 @@ import json
 import os
 import select
 import struct
+import threading
 import zipfile
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import pytest
 import requests
-from eventually import eventually
+from eventually import SECONDS, eventually
 from fake_conda import FakeConda
 from fake_releases import ELSEWHERE, HERE, program, publish, publish_zip
 from file_site import BREAKS_OFF, SILENT, STALLS, FileSite
@@ -335,7 +337,9 @@ def test_a_known_package_comes_from_conda_forge_and_is_cached(
     (said,) = conda.said
     assert said.endswith(f" nomad==1.9.7[sha256={'ab' * 32}]")
     assert "--no-deps --override-channels --channel conda-forge " in said
-    assert lines[1] == "installing nomad 1.9.7 (BUSL-1.1) from conda-forge"
+    (line,) = lines
+    assert line.startswith("no release: ")
+    assert line.endswith("; installing nomad 1.9.7 (BUSL-1.1) from conda-forge")
     assert get_agent("nomad", "1.9.7", cache=cache, progress=lines.append) == agent
     assert len(conda.said) == 1
 
@@ -377,13 +381,39 @@ def test_without_a_release_it_is_built_and_cached(
         f"GOARCH={HERE}",
         "CGO_ENABLED=0",
     ]
-    assert "no release of consul 1.14.0" in lines[0]
-    assert "HTTP 404" in lines[0]
-    assert lines[1].startswith(f"building consul 1.14.0 with {go.path}")
+    assert lines[0].startswith(f"no release: {site.url}/consul/1.14.0/consul_1.14.0_SHA256SUMS: HTTP 404")
+    assert f"; building consul 1.14.0 with {go.path}" in lines[0]
     go.answers("go1.26.8 local", "exit 1")
     site.requests.clear()
     assert get_agent("consul", "1.14.0", cache=cache, progress=lines.append) == agent
     assert site.requests == []
+
+
+def test_two_runs_print_one_line_for_a_fallback(
+    conda: FakeConda, cache: Cache, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NOMAD_TESTKIT_RELEASES_URL", "http://127.0.0.1:1")
+    monkeypatch.setitem(KNOWN["nomad"], "1.9.7", Known(packages={HERE: "ab" * 32}))
+    (tmp_path / "packed").write_bytes(program("Nomad v1.9.7\n"))
+    conda.answers(f"install -D -m 755 '{tmp_path}/packed' \"$prefix/bin/nomad\"")
+    lines: list[str] = []
+    second_waits = threading.Event()
+
+    def of_second(line: str) -> None:
+        lines.append(line)
+        second_waits.set()
+
+    def of_first(line: str) -> None:
+        lines.append(line)
+        pool.submit(get_agent, "nomad", "1.9.7", cache=cache, progress=of_second)
+        assert second_waits.wait(SECONDS)
+
+    with ThreadPoolExecutor() as pool:
+        get_agent("nomad", "1.9.7", cache=cache, progress=of_first)
+    assert lines == [
+        "127.0.0.1 cannot be reached (Connection refused); installing nomad 1.9.7 (BUSL-1.1) from conda-forge",
+        f"waiting for nomad 1.9.7, which process {os.getpid()} is already making",
+    ]
 
 
 def test_a_built_consul_finds_servers_in_aws_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

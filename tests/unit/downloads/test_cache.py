@@ -152,7 +152,7 @@ def test_two_at_once_make_one(cache: Cache, maker: Maker) -> None:
         second = pool.submit(Cache(cache.root).get, "agents", KEY, maker, hear)
     entry = first.result()
     assert second.result() == entry
-    assert heard == [f"waiting for process {os.getpid()} to make agents"]
+    assert heard == [f"waiting for the agents, which process {os.getpid()} is already making"]
     assert maker.calls == 1
 
 
