@@ -42,6 +42,7 @@ PARTS = (
     "nomad_testkit.plugin.audit_hooks",
     "nomad_testkit.plugin.ci_hooks",
     "nomad_testkit.plugin.long_waits",
+    "nomad_testkit.plugin.no_target",  # before the one that imports it
     "nomad_testkit.plugin.evidence_hooks",
     "nomad_testkit.plugin.hidden_values",
     "nomad_testkit.plugin.moved_tests",

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import pytest
 
 from nomad_testkit.errors import FailedBefore, TestkitError, context_of, evidence_of, full_message, headline, notes_of
-from nomad_testkit.plugin import failures
+from nomad_testkit.plugin import failures, no_target
 from nomad_testkit.plugin.session import WORKERS, is_night, redacted, usable_settings
 
 if TYPE_CHECKING:
@@ -84,12 +84,14 @@ def pytest_runtest_makereport(
     reporter = _reporter(item, shared[1]) if shared is not None else ""
     repeated = isinstance(error, FailedBefore)
     setattr(report, failures.CAUSES, {"causes": causes, "reporter": reporter, "repeated": repeated})
+    if has_no_target := no_target.is_cause(item.config, error):
+        no_target.stop_if_futile(item)
     if isinstance(error, failures.Explained):
         report.longrepr = failures.message(redacted(full_message(error)))
         return report
     if shared is not None and reporter != item.nodeid:
         reference = f"{shared[0]}: see {reporter}"
-        if is_night(item.config):  # one cause is one failure, also in JUnit XML
+        if has_no_target or is_night(item.config):  # one cause is one failure, also in JUnit XML
             # pytest's summary folds the skips of one place into one line.
             report.outcome, report.longrepr = "skipped", (reporter.partition("::")[0], 1, reference)
         else:
