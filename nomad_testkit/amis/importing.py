@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from contextlib import suppress
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import TYPE_CHECKING
 from nomad_testkit import setup
 from nomad_testkit.downloads.source_images.catalogue import launch_attributes
 from nomad_testkit.downloads.source_images.lookup import Lookup
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import NEEDS_ROOT, TestkitError, UsageError
 from nomad_testkit.targets.embedded.imported import NAME, USER, ImportedImage, require_free, unpack_and_store
 
 if TYPE_CHECKING:
@@ -35,4 +36,9 @@ def import_image(source: Path, *, name: str, owner: str = "", user: str = "admin
             setup.install_programs("mcopy")
     lookup = Lookup(parameter=name) if name.startswith("/aws/service/") else Lookup((owner,) if owner else (), (name,))
     image = ImportedImage("", name, owner, user, source=str(source), attributes=launch_attributes(lookup))
-    return unpack_and_store(source, image, progress)
+    try:
+        return unpack_and_store(source, image, progress)
+    except TestkitError as error:
+        if os.geteuid() != 0:
+            error.add_note(f"an image keeps the owners of its files, and {NEEDS_ROOT}")
+        raise

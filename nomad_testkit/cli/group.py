@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import sys
@@ -14,7 +15,7 @@ import click
 
 from nomad_testkit.cli.purposes import write_commands
 from nomad_testkit.cli.usage import Command, unknown_command
-from nomad_testkit.errors import TestkitError, UsageError
+from nomad_testkit.errors import NEEDS_ROOT, TestkitError, UsageError
 from nomad_testkit.interrupts import termination_raises
 from nomad_testkit.redaction import redact
 
@@ -67,6 +68,12 @@ class CommandGroup(click.Group):
         except TestkitError as error:
             kind = _WrongUsage if isinstance(error, UsageError) else click.ClickException
             raise kind(_shown(error)) from error
+        except PermissionError as error:
+            if os.geteuid() == 0:
+                raise
+            # Any file that a command reads may be root's, since an earlier command ran under sudo.
+            what = f"cannot use {error.filename}" if error.filename else "this user is refused"
+            raise click.ClickException(redact(f"{what} ({error.strerror or error}): {NEEDS_ROOT}")) from error
         except KeyboardInterrupt as error:
             say(_shown(error, "interrupted"))
             raise click.exceptions.Exit(INTERRUPTED) from error
@@ -176,7 +183,14 @@ def fit_columns(rows: Sequence[Sequence[str]], *, indent: str = "") -> str:
 
 def completing(names: Callable[[], Iterable[str]]) -> Callable[[click.Context, click.Parameter, str], list[str]]:
     """Return a function for `shell_complete` that completes one of these names."""
-    return lambda context, parameter, incomplete: [name for name in names() if name.startswith(incomplete)]
+
+    def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
+        try:
+            return [name for name in names() if name.startswith(incomplete)]
+        except (TestkitError, OSError):  # the command reports it
+            return []
+
+    return complete
 
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

@@ -49,13 +49,20 @@ def _ui(run: Run, cluster: Cluster) -> dict[str, Any]:
     return {
         "run_id": run.run_id,
         "urls": {agent: f"{url}/ui" for agent, url in servers.items()},
-        "ssh": f"ssh -N {forwards} {getpass.getuser()}@{socket.gethostname()}",
+        "ssh": f"ssh -N {forwards} {_this_login()}",
         "without_pages": _without_pages(cluster),
         "desk_urls": {agent: f"{url.scheme}://localhost:{url.port}/ui" for agent, url in parts.items()},
         "ca": files.get("NOMAD_CACERT"),
         "client_certificate": files.get("NOMAD_CLIENT_CERT"),
         "tokens": {agent: str(files[name]) for agent, name in tokens.items() if name in files},
     }
+
+
+def _this_login() -> str:
+    try:
+        return f"{getpass.getuser()}@{socket.gethostname()}"
+    except (KeyError, OSError):  # a user without an account, as in a container
+        return socket.gethostname()
 
 
 def _without_pages(cluster: Cluster) -> list[str]:

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from nomad_testkit.ec2.vpc.network import MOST_CLOUDS, CloudAddresses, in_use
-from nomad_testkit.errors import Ec2Error
+from nomad_testkit.errors import NEEDS_ROOT, Ec2Error
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.programs import run
 
@@ -57,11 +57,14 @@ def index_of(folder: Path) -> int:
 
 @contextmanager
 def lock_indices(state: Path = STATE) -> Iterator[None]:
-    """Wait for the lock on all indices, and hold it: no index is claimed meanwhile."""
+    """Wait for the lock on all indices, and hold it: no index is claimed meanwhile. Raises Ec2Error."""
     lock = FileLock(state, create=False)
     while True:
-        state.mkdir(mode=0o700, parents=True, exist_ok=True)
-        state.chmod(0o700)
+        try:
+            state.mkdir(mode=0o700, parents=True, exist_ok=True)
+            state.chmod(0o700)
+        except PermissionError as error:
+            raise Ec2Error(f"cannot reach the embedded EC2s in {state}: {NEEDS_ROOT}") from error
         try:
             lock.acquire("the turn to claim an index")
         except FileNotFoundError:

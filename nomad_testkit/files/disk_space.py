@@ -15,12 +15,12 @@ _FULL, _INTERVAL = 8 * 2**20, 0.1
 
 
 def nearest_existing(path: Path) -> Path:
-    """Return the path itself, or the nearest folder above it that exists.
+    """Return the path itself, or the nearest folder above it that exists and that this user can reach.
 
     >>> nearest_existing(Path("/no/such/folder"))
     PosixPath('/')
     """
-    return next(one for one in (path, *path.parents) if one.exists())
+    return next(one for one in (path, *path.parents) if os.path.exists(one))  # noqa: PTH110 - never raises
 
 
 def free_bytes(path: Path) -> int:
@@ -31,7 +31,7 @@ def free_bytes(path: Path) -> int:
 def writable_folder(what: str, path: Path, variable: str) -> Requirement:
     """Check a folder that an environment variable names."""
     existing = nearest_existing(path)
-    if existing.is_dir() and os.access(existing, os.W_OK):
+    if existing.is_dir() and os.access(existing, os.W_OK | os.X_OK):
         return Requirement.met(what, str(path))
     return Requirement(what, f"set {variable} to another folder", where=f"{path} cannot be written")
 

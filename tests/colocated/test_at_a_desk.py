@@ -1,5 +1,6 @@
 """A cluster that `sudo nomad-testkit up` has left: its user's tests without root, side by side, and at a prompt."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -7,11 +8,13 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import every_command
 import other_user
 import pytest
 from eventually import SECONDS
 from pytest_runs import Project, PytestRun, project_in
 
+from nomad_testkit.errors import NEEDS_ROOT
 from nomad_testkit.runs.grant import GRANTS
 
 pytestmark = pytest.mark.destructive
@@ -114,6 +117,17 @@ def test_only_the_user_behind_sudo_can_attach(desk: Desk) -> None:
         assert (desk.grant / name).exists()
         _, output = desk.run("-c", f"import os; os.stat({str(desk.grant / name)!r})", user=STRANGER)
         assert "PermissionError" in output
+
+
+def test_no_command_of_that_user_ends_in_a_traceback(desk: Desk) -> None:
+    status, output = desk.run("-c", Path(every_command.__file__).read_text())
+    assert status == 0, output
+    outcomes = json.loads(output)
+    assert every_command.crashes(outcomes) == {}
+    assert outcomes["status"][0] == 0
+    for verb in ("list", "env", "run", "down"):
+        status, text = outcomes[f"cloud {verb}"]
+        assert (status, len(text.splitlines()), NEEDS_ROOT in text) == (1, 1, True), text
 
 
 SIDE_BY_SIDE = """

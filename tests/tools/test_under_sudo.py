@@ -1,14 +1,18 @@
 """What root writes into a user's repository is the user's. These tests need root."""
 
+import json
 import os
 import subprocess
 import sys
 from pathlib import Path
 
+import every_command
+import other_user
 import pytest
 from command_line import call
 
 from nomad_testkit.baseline.record import Group, Record, write_record
+from nomad_testkit.errors import NEEDS_ROOT
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly.culprit.repository import changes_since
 from nomad_testkit.nightly.session.launcher import run_session
@@ -80,3 +84,12 @@ def test_no_other_user_gets_a_private_file(repository: Path, monkeypatch: pytest
     monkeypatch.setenv("SUDO_UID", "12")
     replace_private(repository / "report.html", "")
     assert not_the_users(repository) == ["report.html"]
+
+
+def test_no_command_ends_in_a_traceback_over_roots_files(repository: Path) -> None:
+    (closed := repository / "of-root").mkdir(mode=0o700)
+    places = [f"NOMAD_TESTKIT_{name}={closed / name}" for name in ("STATE", "CACHE", "ARTIFACTS")]
+    command = other_user.command(USER, "-c", Path(every_command.__file__).read_text(), *places)
+    outcomes = json.loads(subprocess.check_output(command))
+    assert every_command.crashes(outcomes) == {}
+    assert NEEDS_ROOT in outcomes["ami list"][1]

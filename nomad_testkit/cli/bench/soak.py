@@ -24,13 +24,17 @@ _KEPT = (f"{ENV_PREFIX}STATE", f"{ENV_PREFIX}CACHE")
 """The user's other variables could change the deployment, keep it, or move it to AWS."""
 _ONE_SERVER = """
 from nomad_testkit import Example, Settings, deployed
+from nomad_testkit.errors import TestkitError, full_message
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 example = Example.load("nomad-consul-colocated-cluster").replace(num_servers=1, num_clients=0)
 progress = lambda line: print(line, flush=True)
-with EmbeddedTarget.open(Settings(), progress=progress) as target:
-    with deployed(Settings(), example, target=target, progress=progress):
-        pass
+try:
+    with EmbeddedTarget.open(Settings(), progress=progress) as target:
+        with deployed(Settings(), example, target=target, progress=progress):
+            pass
+except TestkitError as error:
+    raise SystemExit(full_message(error))
 """
 
 

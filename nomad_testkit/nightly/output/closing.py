@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -241,7 +242,7 @@ def _audit_line(night: Night) -> str:
 
 def _files(night: Night) -> dict[str, Path]:
     places, files = night.first.places, {}
-    if places.packer_log.exists():
+    if os.path.exists(places.packer_log):  # noqa: PTH110 - never raises
         files["Packer's log"] = places.packer_log
     if night.is_releasable and night.first.candidate.amis:
         files["var file"] = places.var_file
