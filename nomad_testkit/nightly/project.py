@@ -50,6 +50,12 @@ class Project:
         """Whether the project builds its own AMIs."""
         return any(recipe.template for recipe in self.recipes.values())
 
+    @property
+    def is_unconfigured(self) -> bool:
+        """Whether nothing names a template, an AMI or an example, so that the bundled ones are tested."""
+        names_amis = self.has_template or self.settings.ami or self.settings.amis
+        return not (names_amis or self.settings.example or self.overrides_example)
+
 
 def read_project(request: Request) -> Project:
     """Read the settings as the suites' session will. Raise UsageError."""

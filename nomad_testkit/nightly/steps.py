@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 from dataclasses import replace
+from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
@@ -31,13 +32,18 @@ from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
 from nomad_testkit.results.result import PASSED, TEST, Result
 from nomad_testkit.substitutions import stand_ins_excused
 
+_UNCONFIGURED = (
+    "warning: testing the bundled template and example, since no setting in {} names your own; "
+    "run `nomad-testkit init` in your repository"
+)
+
 
 def run_night(request: Request, progress: Progress) -> Night:
     """Run a night and write its outputs, however it ends. An error or Ctrl-C ends it, and is recorded in its step."""
     night = Night(ExampleRun(request, Places.without_settings(request)))
     screen = Screen(progress, verbose=request.verbose)
     mode = _mode_of(request)(night, screen)
-    with night.resources:
+    with screen.kept_alive(), night.resources:
         try:
             _run_steps(night, mode, screen)
         except (TestkitError, KeyboardInterrupt):
@@ -91,6 +97,8 @@ def _preflight(night: Night, mode: Mode, screen: Screen) -> None:
     with first.step("preflight"):
         project = mode.begin()
         require_first_example(project)
+        if project.is_unconfigured:
+            screen.say(_UNCONFIGURED.format(Path.cwd()))
         if project.settings.accept_losses:
             night.warnings.append(EVERY_LOSS_WARNING)
         screen.step("preflight", "checking the settings and the configuration")

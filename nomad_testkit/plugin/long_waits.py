@@ -11,8 +11,8 @@ import pytest
 
 from nomad_testkit.plugin.night_request import request_of
 
-LONG_SECONDS = 60.0
-"""A wait is shown once it has lasted so long, and then as often."""
+LONG_SECONDS = 45.0
+"""A wait is shown once it has lasted so long, and then as often: before the night's own reminder, which says less."""
 
 
 class LongWaits(logging.Handler):

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -27,6 +29,8 @@ from nomad_testkit.results.verdict import judge
 _MOST_AT_ONCE = 8
 _LONGEST = 220
 """With its time, a failure fits into two rows of 120 characters."""
+QUIET_SECONDS = 55.0
+"""The longest silence; less than a minute, since a busy machine wakes a thread late."""
 
 
 class Screen:
@@ -38,6 +42,40 @@ class Screen:
         self._logs: list[Path] = []
         self._before_log: list[str] = []
         self._failed: set[tuple[str, str, Reason]] = set()
+        self._shown_at = self._began
+        self._latest_step = "reading the settings"
+        self._is_lent = False
+
+    @contextmanager
+    def kept_alive(self) -> Iterator[None]:
+        """Show a line whenever the terminal has been silent for long, whatever the night is doing."""
+        is_over = threading.Event()
+
+        def remind() -> None:
+            while not is_over.wait(self._shown_at + QUIET_SECONDS - time.monotonic()):
+                if time.monotonic() - self._shown_at < QUIET_SECONDS:
+                    continue
+                self._shown_at = time.monotonic()
+                if not self._is_lent:
+                    with suppress(OSError):  # the terminal is closed
+                        self._timed("waiting", f"still running; the latest step: {self._latest_step}")
+
+        thread = threading.Thread(target=remind, name="reminders", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            is_over.set()
+            thread.join()
+
+    @contextmanager
+    def lent(self) -> Iterator[None]:
+        """Leave the terminal to a session, which may be at a prompt."""
+        self._is_lent = True
+        try:
+            yield
+        finally:
+            self._is_lent = False
 
     def begin_log(self, *files: Path) -> None:
         """Write all lines to these files too. If that fails, the terminal gets all."""
@@ -50,16 +88,20 @@ class Screen:
 
     def say(self, line: str) -> None:
         """Show a line."""
-        self._terminal(inert(with_users_paths(line)))
+        self._show(line)
         self._write(line)
 
     def step(self, name: str, what: str) -> None:
         """Show that a step begins, with the time since the night's start."""
+        self._latest_step = what
+        self._timed(name, what)
+
+    def _timed(self, name: str, what: str) -> None:
         self.say(f"{time.monotonic() - self._began:4.0f} s  {name:9} {printable(what)}")
 
     def waiting(self, line: str) -> None:
         """Show what a session has been waiting for."""
-        self.step("waiting", shortened(line.removeprefix("waiting "), _LONGEST))
+        self._timed("waiting", shortened(line.removeprefix("waiting "), _LONGEST))
 
     def failures(self, example: str, failures: Sequence[Result]) -> None:
         """Show those of an example's failures that were not shown yet."""
@@ -69,7 +111,7 @@ class Screen:
         if len(causes) > _MOST_AT_ONCE:
             causes[_MOST_AT_ONCE:] = [f"{len(causes) - _MOST_AT_ONCE} more, which the verdict has"]
         for cause in causes:
-            self.step("FAILED", of_example(example, shortened(cause, _LONGEST)))
+            self._timed("FAILED", of_example(example, shortened(cause, _LONGEST)))
 
     def detail(self, line: str) -> None:
         """Log a line of progress, and show it if it is a warning."""
@@ -81,8 +123,12 @@ class Screen:
     def output(self, text: str) -> None:
         """Log what another process has printed."""
         if self._verbose:
-            self._terminal(inert(with_users_paths(text)))
+            self._show(text)
         self._write(text)
+
+    def _show(self, text: str) -> None:
+        self._shown_at = time.monotonic()
+        self._terminal(inert(with_users_paths(text)))
 
     def _write(self, text: str) -> None:
         if not self._logs:

@@ -39,7 +39,8 @@ def build_candidate(example: ExampleRun, reused: Mapping[str, str], store: Store
     night, built = secrets.token_hex(6), []
     try:
         for role, recipe in plan.recipes.items():
-            screen.step("build", f"building the AMI {role}".strip())
+            what = f"building the AMI {role}".strip()
+            screen.step("build", what if recipe.template else f"{what} from the bundled template")
             with collected() as substituted:
                 try:
                     built.append(store.amis.build(recipe.built, role=role, night=night))

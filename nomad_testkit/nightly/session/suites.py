@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -50,7 +51,8 @@ def run_suites(example: ExampleRun, screen: Screen) -> Tested:
         options.append(f"--nomad-baseline={start.baseline.file}")
     awaits_plan = asked.plans_first and bool(start.configuration) and "rollout" in plan.suites
     watch = replace(watch_of(project, screen), test=LiveTests(screen, example.acceptances, example.name, awaits_plan))
-    tested = run_session(options, asked, quiet=request.quiet, watch=watch)
+    with _terminal_for(project, screen):
+        tested = run_session(options, asked, quiet=request.quiet, watch=watch)
     if tested.report is None:
         return tested
     report = with_reused(tested.report, example.reused)
@@ -81,6 +83,10 @@ def session_request(example: ExampleRun) -> SessionRequest:
 def watch_of(project: Project, screen: Screen) -> Watch:
     """Return what logs a session's output."""
     return Watch(None if project.needs_terminal else screen.output, wait=screen.waiting)
+
+
+def _terminal_for(project: Project, screen: Screen) -> AbstractContextManager[None]:
+    return screen.lent() if project.needs_terminal else nullcontext()
 
 
 def plan_options(plan: Plan) -> list[str]:
@@ -126,7 +132,8 @@ def record_start(example: ExampleRun, start: Revision, file: Path, screen: Scree
     # These come last, in place of the user's.
     options += ["-m", " or ".join(plan.suites), "-k", "", "--maxfail=0"]
     options += [f"--nomad-new-baseline={file}", *project.places.options(), "--junitxml="]
-    return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))
+    with _terminal_for(project, screen):
+        return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))
 
 
 def roll_start(example: ExampleRun, screen: Screen) -> Tested:
@@ -137,4 +144,5 @@ def roll_start(example: ExampleRun, screen: Screen) -> Tested:
     options += ami_options("ami", start.amis or example.candidate.amis)
     options += [*infrastructure_options(start.configuration), *start_options(start, project.settings)]
     options += Places.within(project.places.of_base).options()
-    return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))
+    with _terminal_for(project, screen):
+        return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))

@@ -14,6 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 from command_line import call, json_answer
+from eventually import eventually
 from made_nights import Nights
 from moto_account import snapshots
 
@@ -618,3 +619,23 @@ def test_every_output_has_the_result_of_the_search(nights: Nights, monkeypatch: 
     assert found.sentence in Path("summary.md").read_text()
     assert "+ ProtectSystem=&lt;strict&gt;" in Path("nomad-artifacts/report.html").read_text()
     assert written_before == [True, True]
+
+
+@pytest.mark.parametrize("options", [(), ("--infrastructure", "nomad-consul-colocated-cluster")])
+def test_a_night_without_settings_says_so_first(options: tuple[str, ...], nights: Nights) -> None:
+    first, *lines = call("nightly", "--target", "aws", *options).stderr.splitlines()
+    assert ("bundled template" in first and "`nomad-testkit init`" in first) == (not options)
+    assert any(line.endswith("building the AMI from the bundled template") for line in lines)
+
+
+def test_a_silent_build_is_reported(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
+    def silent_build(*arguments: Any) -> Any:
+        eventually("a reminder", lambda: any("still running" in line for line in lines), seconds=30)
+        return build(*arguments)
+
+    lines: list[str] = []
+    build = steps.build_candidate  # type: ignore[attr-defined]
+    monkeypatch.setattr("nomad_testkit.nightly.output.screen.QUIET_SECONDS", 0.05)
+    monkeypatch.setattr("nomad_testkit.cli.nightly.say", lines.append)
+    monkeypatch.setattr(steps, "build_candidate", silent_build)
+    assert nights.night(True)["passed"]

@@ -4,7 +4,9 @@
 from pathlib import Path
 
 import pytest
+from eventually import eventually
 
+from nomad_testkit.nightly.output import screen as screen_module
 from nomad_testkit.nightly.output.screen import LiveTests, Screen
 from nomad_testkit.nightly.session.launcher import Watch, run_session
 from nomad_testkit.nightly.verdict import left_suites
@@ -101,3 +103,23 @@ def test_the_log_stays_in_place_while_a_build_is_elsewhere(pytester, tmp_path, m
     monkeypatch.chdir(tmp_path)
     screen.detail("building")
     assert (pytester.path / "log").read_text() == "building\n"
+
+
+def test_a_silence_is_broken_whatever_its_reason(monkeypatch):
+    monkeypatch.setattr(screen_module, "QUIET_SECONDS", 0.01)
+    lines: list[str] = []
+    screen = Screen(lines.append, verbose=False)
+    screen.step("build", "building the AMI")
+    with screen.kept_alive():
+        eventually("two reminders", lambda: screen.detail("only for the log") or len(lines) > 2)
+    assert lines[2].endswith("s  waiting   still running; the latest step: building the AMI")
+
+
+def test_a_session_with_the_terminal_is_not_disturbed(monkeypatch):
+    monkeypatch.setattr(screen_module, "QUIET_SECONDS", 0.01)
+    lines: list[str] = []
+    screen = Screen(lines.append, verbose=False)
+    began = screen._shown_at
+    with screen.lent(), screen.kept_alive():
+        eventually("a reminder to be due", lambda: screen._shown_at > began)
+    assert lines == []
