@@ -40,6 +40,7 @@ from nomad_testkit.targets.aws.errors import (
     was_retried,
 )
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.words import counted
 
 if TYPE_CHECKING:
     from nomad_testkit.events import Progress
@@ -311,7 +312,7 @@ class _Sweep:
         instances = [instance for instance in instances if instance.id not in moot]
         if not instances:
             return
-        self.progress(f"terminating {len(instances)} instance(s)")
+        self.progress(f"terminating {counted(len(instances), 'instance')}")
         ids = [instance.id for instance in instances]
         try:
             retry_transient(

@@ -55,7 +55,7 @@ def outcome(command: str) -> tuple[int, str]:
             except SystemExit as ended:
                 os._exit(int(ended.code or 0))
             finally:
-                sys.excepthook(*sys.exc_info())  # type: ignore[arg-type]
+                sys.excepthook(*sys.exc_info())
                 os._exit(1)
         status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
         output.seek(0)

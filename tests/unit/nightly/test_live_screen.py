@@ -111,7 +111,7 @@ def test_a_silence_is_broken_whatever_its_reason(monkeypatch):
     screen = Screen(lines.append, verbose=False)
     screen.step("build", "building the AMI")
     with screen.kept_alive():
-        eventually("two reminders", lambda: screen.detail("only for the log") or len(lines) > 2)
+        eventually("two reminders", lambda: len(lines) > 2)
     assert lines[2].endswith("s  waiting   still running; the latest step: building the AMI")
 
 

@@ -16,7 +16,7 @@ from nomad_testkit.baseline.record import ROLE, SUITES, Group, Record, Value, wr
 from nomad_testkit.baseline.sources.findings import finding_result
 from nomad_testkit.baseline.views.network import compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles
-from nomad_testkit.errors import Cause, CheckFailed
+from nomad_testkit.errors import Cause, CheckFailed, PreflightError, Requirement
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.revisions.baselines import _from_repository
 from nomad_testkit.nightly.session.suites import session_request
@@ -283,3 +283,9 @@ def test_a_test_that_stops_at_an_inherited_failure_is_cut_short(
     test = Result(TEST, "test_a", FAILED, tests=("a",), follows=(failure.id,))
     verdict = judge([], [failure, test], [], inherited({failure.id: failure.values, "job-0": ["gone"]}), TODAY)
     assert (verdict.passed, verdict.cut_short, verdict.spent) == (True, ["test_a"] if stops else [], [])
+
+
+def test_an_accepted_missing_requirement_of_an_earlier_release_is_covered() -> None:
+    earlier = own("this machine lacks 1 thing(s) that are needed:\n  - go: install it")
+    assert covers(earlier, own(str(PreflightError([Requirement("go", "install it")]))))
+    assert not covers(earlier, own(str(PreflightError([Requirement("packer", "install it")]))))
