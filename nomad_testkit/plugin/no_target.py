@@ -10,48 +10,60 @@ from typing import Any
 
 import pytest
 
+from nomad_testkit.errors import PreflightError, wrapped_errors
 from nomad_testkit.plugin import fixtures
 from nomad_testkit.plugin.session import is_night
 
 _FIXTURE = "nomad_target"
 _STOPPING = "stopping: all other tests need a cluster too"
-_failure = pytest.StashKey[tuple["pytest.FixtureDef[Any]", BaseException]]()
+_failure = pytest.StashKey[BaseException]()
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest
 ) -> Generator[None, object, object]:
-    """Record why the plugin's own fixture has opened no target."""
+    """Record why no target could be opened."""
     __tracebackhide__ = True
     try:
         return (yield)
     except (Exception, pytest.fail.Exception) as error:
-        if fixturedef.argname == _FIXTURE and fixturedef.func.__module__ == fixtures.__name__:
-            request.config.stash[_failure] = (fixturedef, error)
+        # A bundled suite that opens a target with other settings may fail for reasons of its own.
+        is_of_the_machine = any(isinstance(link, PreflightError) for link in wrapped_errors(error))
+        if _is_ours(fixturedef) and (is_of_the_machine or fixturedef.func.__module__ == fixtures.__name__):
+            request.config.stash[_failure] = error
         raise
 
 
 def is_cause(config: pytest.Config, error: BaseException) -> bool:
     """Return whether an error is the one that has kept the target from opening."""
-    return _failure in config.stash and config.stash[_failure][1] is error
+    return config.stash.get(_failure, None) is error
 
 
 def stop_if_futile(item: pytest.Item) -> None:
     """End the session after a test that had no target, unless another test can run without one."""
     if is_night(item.config):  # its verdict needs a result of each planned test
         return
-    failed, items = item.config.stash[_failure][0], item.session.items
+    items = item.session.items
     is_worker = hasattr(item.config, "workerinput")  # it does not know which tests the others have run
     left = [one for one in items if one is not item] if is_worker else items[items.index(item) + 1 :]
-    if left and all(_definition_for(one) is failed for one in left):
+    if left and all(map(_takes_our_target, left)):
         item.session.shouldfail = _STOPPING
 
 
-def _definition_for(item: pytest.Item) -> pytest.FixtureDef[Any] | None:
+def _takes_our_target(item: pytest.Item) -> bool:
+    """Return whether a test takes one of the package's fixtures for a target, also through overrides that extend it."""
     info: Any = getattr(item, "_fixtureinfo", None)
-    definitions = info.name2fixturedefs.get(_FIXTURE) if info else None
-    return definitions[-1] if definitions else None
+    for definition in reversed(info.name2fixturedefs.get(_FIXTURE, ()) if info else ()):
+        if _is_ours(definition):
+            return True
+        if _FIXTURE not in definition.argnames:
+            break
+    return False
+
+
+def _is_ours(definition: pytest.FixtureDef[Any]) -> bool:
+    return definition.argname == _FIXTURE and definition.func.__module__.startswith("nomad_testkit.")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
@@ -20,6 +21,7 @@ from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.stand_in import BOOTS
 from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError, full_message
+from nomad_testkit.files.disk_space import nearest_existing
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import EC2_OPTIONS, Settings
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
@@ -328,6 +330,8 @@ def preflight(settings: Settings, cache: Cache) -> list[Requirement]:
 
     folder = diagnosis.cache_folder(cache.root)
     missing = [*ec2_handle.preflight(egress=settings.egress), *([folder] if folder.state == MISSING else [])]
+    if not os.access(nearest_existing(cache.root), os.X_OK):  # as root's is; the other checks read it
+        return missing
     folders = [
         ("runs", state_path(), capacity.LEAST_FREE),
         ("evidence", settings.artifacts.absolute(), capacity.LEAST_FREE),

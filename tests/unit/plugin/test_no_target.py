@@ -6,6 +6,8 @@ from fake_clusters import deployments_alone, run
 NO_ROOT = "import os\nos.geteuid = lambda: 4244\n"
 CLUSTER = """
 import pytest
+@pytest.fixture(scope="session")
+def nomad_target(nomad_target): return nomad_target
 @pytest.mark.parametrize("number", range(6))
 def test_cluster(nomad_cluster, number): pass
 """
