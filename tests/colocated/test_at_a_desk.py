@@ -119,8 +119,11 @@ def test_only_the_user_behind_sudo_can_attach(desk: Desk) -> None:
         assert "PermissionError" in output
 
 
-def test_no_command_of_that_user_ends_in_a_traceback(desk: Desk) -> None:
-    status, output = desk.run("-c", Path(every_command.__file__).read_text())
+@pytest.mark.parametrize(
+    "chosen", [("cloud", "status", "ui"), pytest.param((), marks=pytest.mark.extensive)], ids=["some", "all"]
+)
+def test_no_command_of_that_user_ends_in_a_traceback(desk: Desk, chosen: tuple[str, ...]) -> None:
+    status, output = desk.run("-c", Path(every_command.__file__).read_text(), *chosen)
     assert status == 0, output
     outcomes = json.loads(output)
     assert every_command.crashes(outcomes) == {}

@@ -1,5 +1,9 @@
-"""Run each command of the command line once, and print as JSON its exit status and output. For a user without root."""
+"""Run each command once, and print its exit status and output as JSON: `every_command.py [BEGINNING...]`.
 
+It is for a user without root. With arguments, only the commands that begin with one of them run.
+"""
+
+import importlib
 import json
 import os
 import sys
@@ -69,5 +73,8 @@ def crashes(outcomes: dict[str, tuple[int, str]]) -> dict[str, str]:
 
 if __name__ == "__main__":
     os.environ |= dict.fromkeys(("NOMAD_ADDR", "CONSUL_HTTP_ADDR", "NOMAD_TESTKIT_RELEASES_URL"), REFUSED)
-    os.environ |= {"NOMAD_TESTKIT_SOURCE_MIRROR": "off", **dict(word.split("=") for word in sys.argv[1:])}
-    print(json.dumps({command: outcome(command) for command in commands(main)}))
+    os.environ["NOMAD_TESTKIT_SOURCE_MIRROR"] = "off"
+    for heavy in ("boto3", "paramiko", "nomad_testkit.cluster.cluster", "nomad_testkit.targets.embedded.target"):
+        importlib.import_module(heavy)
+    chosen = [command for command in commands(main) if command.startswith(tuple(sys.argv[1:]) or "")]
+    print(json.dumps({command: outcome(command) for command in chosen}))

@@ -88,8 +88,9 @@ def test_no_other_user_gets_a_private_file(repository: Path, monkeypatch: pytest
 
 def test_no_command_ends_in_a_traceback_over_roots_files(repository: Path) -> None:
     (closed := repository / "of-root").mkdir(mode=0o700)
-    places = [f"NOMAD_TESTKIT_{name}={closed / name}" for name in ("STATE", "CACHE")]
-    command = other_user.command(USER, "-c", Path(every_command.__file__).read_text(), *places)
+    places = {f"NOMAD_TESTKIT_{name}": str(closed / name) for name in ("STATE", "CACHE")}
+    program = f"import os; os.environ |= {places}\n{Path(every_command.__file__).read_text()}"
+    command = other_user.command(USER, "-c", program)
     outcomes = json.loads(subprocess.check_output(command))
     assert every_command.crashes(outcomes) == {}
     assert NEEDS_ROOT in outcomes["ami list"][1]
