@@ -43,7 +43,7 @@ class Screen:
         self._before_log: list[str] = []
         self._failed: set[tuple[str, str, Reason]] = set()
         self._shown_at = self._began
-        self._latest_step = "reading the settings"
+        self._reminder = "still running"
         self._is_lent = False
 
     @contextmanager
@@ -58,7 +58,7 @@ class Screen:
                 self._shown_at = time.monotonic()
                 if not self._is_lent:
                     with suppress(OSError):  # the terminal is closed
-                        self._timed("waiting", f"still running; the latest step: {self._latest_step}")
+                        self._timed("waiting", self._reminder)
 
         thread = threading.Thread(target=remind, name="reminders", daemon=True)
         thread.start()
@@ -93,7 +93,7 @@ class Screen:
 
     def step(self, name: str, what: str) -> None:
         """Show that a step begins, with the time since the night's start."""
-        self._latest_step = what
+        self._reminder = f"still running; the latest step: {what}"
         self._timed(name, what)
 
     def _timed(self, name: str, what: str) -> None:
