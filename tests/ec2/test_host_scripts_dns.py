@@ -54,10 +54,6 @@ def test_a_jobs_service_resolves_on_every_host(with_service: Pair) -> None:
         assert resolved(host, "example.com") == []
         assert host.run("systemctl --failed --no-legend") == ""
 
-    said = server.refused("python3", "/root/kit/install_dnsmasq.py")
-    assert "status=1" in said
-    assert "systemd-resolved manages /etc/resolv.conf on this host: use setup_systemd_resolved" in said
-
     # Hosts of an image must resolve names after their boot without running the scripts.
     boot = "cat /proc/sys/kernel/random/boot_id"
     before = {host: host.run(boot).strip() for host in (server, client)}

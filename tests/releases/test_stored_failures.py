@@ -80,6 +80,11 @@ RETIRED["0.7"] = {
     "apt containerd dhcp dnf docker dpkg rpm systemd yum": _OF_A_DIFF,
     "find {} -xdev -name __pycache__ -prune -o -printf '{}' \\( {} \\) -prune": _OF_A_DIFF,
 }
+RETIRED["0.9"] = {
+    "systemd-resolved manages {} on this host: use setup_systemd_resolved, which needs no dnsmasq": (
+        (1, "install_dnsmasq now works on such a host")
+    ),
+}
 RETIRED["0.8"] = {
     "it was started without the site {}": (1, "a build reported it only as progress"),
     "its default mirror": (1, "Debian's mirror is named; a night without a base image judges nothing"),

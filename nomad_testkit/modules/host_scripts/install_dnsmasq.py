@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
 """Install dnsmasq and let it forward Consul's names to Consul, so that every program on this host can resolve them.
 
-For hosts without systemd-resolved; in an image or in user data, before or after Consul's installation. It can be
-repeated at any time:
+In an image or in user data, before or after Consul's installation. It can be repeated at any time:
 
     python3 install_dnsmasq.py
 """
@@ -30,6 +29,7 @@ VPC_RESOLVER = "169.254.169.253"
 """Where every VPC has its DNS server (https://docs.aws.amazon.com/vpc/latest/userguide/AmazonDNS-concepts.html)."""
 CONFIG = "etc/dnsmasq.d/10-consul"
 DROP_IN = "etc/systemd/system/dnsmasq.service.d/consul.conf"
+RESOLVED_DROP_IN = "etc/systemd/resolved.conf.d/dnsmasq.conf"
 DHCLIENT = "etc/dhcp/dhclient.conf"
 
 
@@ -79,6 +79,14 @@ def render_drop_in(address: str) -> str:
     )
 
 
+def render_for_resolved(options: argparse.Namespace) -> str:
+    """Return a drop-in by which systemd-resolved lists dnsmasq first in its file, and asks it for Consul's names."""
+    return (
+        "# Written by install_dnsmasq.\n"
+        f"[Resolve]\nDNS={options.dnsmasq_listen_address}\nDomains=~{options.consul_domain}\n"
+    )
+
+
 def configure_dhclient(path: Path, address: str, host: LocalHost) -> None:
     """Let dhclient put dnsmasq first whenever it writes /etc/resolv.conf."""
     if not path.is_file():
@@ -91,20 +99,23 @@ def configure_dhclient(path: Path, address: str, host: LocalHost) -> None:
 
 def install(options: argparse.Namespace, host: LocalHost, root: Path = Path("/")) -> None:
     """Install and configure dnsmasq. Raise HostFault if a step fails."""
-    if "/run/systemd/resolve/" in os.path.realpath(root / str(RESOLV_CONF).lstrip("/")):
-        raise HostFault(
-            f"systemd-resolved manages {RESOLV_CONF} on this host: use setup_systemd_resolved, which needs no dnsmasq"
-        )
+    has_resolved = "/run/systemd/resolve/" in os.path.realpath(root / str(RESOLV_CONF).lstrip("/"))
     require_package(host, "dnsmasq", UNIT)
     address = options.dnsmasq_listen_address
-    write_files(host, root, {CONFIG: render(options), DROP_IN: render_drop_in(address)})
+    write_files(host, root, {CONFIG: render(options)})
     status, said = host.run(["dnsmasq", "--test"])
     if status != 0:
         raise HostFault(f"dnsmasq refuses its configuration: {said}")
-    configure_dhclient(root / DHCLIENT, address, host)
+    if has_resolved:
+        write_files(host, root, {RESOLVED_DROP_IN: render_for_resolved(options)})
+    else:
+        write_files(host, root, {DROP_IN: render_drop_in(address)})
+        configure_dhclient(root / DHCLIENT, address, host)
     systemctl(host, "daemon-reload")
     systemctl(host, "enable", UNIT)
     systemctl(host, "restart", UNIT)
+    if has_resolved:
+        systemctl(host, "restart", "systemd-resolved.service")
     log(f"names below {options.consul_domain} are forwarded to {options.consul_ip} port {options.consul_dns_port}")
 
 

@@ -27,6 +27,8 @@ UNIT = "systemd-resolved.service"
 STUB = "/run/systemd/resolve/stub-resolv.conf"
 DROP_IN = "etc/systemd/resolved.conf.d/consul.conf"
 ANCHOR = "etc/dnssec-trust-anchors.d/consul.negative"
+NO_STUB = "systemd/resolved.conf.d/resolved-disable-stub-listener.conf"
+"""Amazon Linux 2023 has it in /usr/lib. Its name sorts after that of `DROP_IN`, so it would win."""
 PORT_SINCE = 246
 START_SECONDS = 15.0
 
@@ -81,6 +83,8 @@ def setup(options: argparse.Namespace, host: LocalHost, root: Path = Path("/")) 
     systemctl(host, "enable", "--now", UNIT)
     require_link_servers(host)
     write_files(host, root, {DROP_IN: render(options), ANCHOR: f"{options.consul_domain}\n"})
+    if (root / "usr/lib" / NO_STUB).exists() and not (root / "etc" / NO_STUB).exists():
+        write_files(host, root, {f"etc/{NO_STUB}": "# Written by setup_systemd_resolved, to hide that in /usr/lib.\n"})
     systemctl(host, "restart", UNIT)
     require_link_servers(host)
     path = root / str(RESOLV_CONF).lstrip("/")
