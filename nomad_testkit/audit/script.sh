@@ -13,7 +13,12 @@ probe() {  # name, address, port; a closed port refuses with a reset, and a fire
   [ "$(unreachables)" = "$before" ] || out="icmp $out"
   printf '\036%s\n%s\n' "$1" "$out"
 }
-resolve() { out=$(patiently getent hosts "$2"); printf '\036%s\n%s\n' "$1" "$?"; }
+resolve() {  # the C library's status; after a failure, also that of systemd-resolved, unless asking would start it
+  out=$(patiently getent hosts "$2"); status=$?
+  printf '\036%s\n%s\n' "$1" $status
+  [ $status = 2 ] && systemctl -q is-active systemd-resolved || return 0
+  out=$(timeout $seconds resolvectl query "$2"); printf '\036%s\n%s\n' "$1 by systemd-resolved" "$?"
+}
 as() { chroot --userspec="$1" --groups="${2:-${1#*:}}" / sh -c 'cd "$0"; shift 3; exec "$@"' "$3" "$@" </dev/null; }
 has_secret() { grep -aoE -e "$secret" | grep -qvE -e "$sample"; }
 with_secret() { while IFS= read -r file; do has_secret < "$file" && echo "$file"; done; }
@@ -200,6 +205,8 @@ host() {
   grep -rsE '^\s*(Domains\s*=|server\s*=\s*/|name:|zone\s)' /etc/systemd/resolved.conf* /etc/dnsmasq.conf \
     /etc/dnsmasq.d /etc/unbound /etc/bind /etc/named.conf | head -n 200
   ! systemctl -q is-active systemd-resolved || timeout $more_seconds resolvectl domain | sed 's/^/systemd-resolved:/'
+  section forwarders.stopped
+  for one in systemd-resolved dnsmasq unbound named; do pidof $one >/dev/null; [ $? != 1 ] || echo $one; done
   section user-data; grep -rlsE -e "$secret" /var/lib/cloud/instance/user-data.txt /var/lib/cloud/instance/scripts |
     with_secret
   section synchronized; [ -e /run/systemd/container ] || timedatectl show -p NTPSynchronized --value

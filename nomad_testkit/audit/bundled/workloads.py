@@ -12,7 +12,7 @@ from nomad_testkit.audit.connections import JOBS, Connection, connections
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, Found, HostFacts, at, each, known, per_client
 from nomad_testkit.audit.firewall import blocking_rule
 from nomad_testkit.audit.observe import AWS_NAME, CONSUL_NAME
-from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
+from nomad_testkit.audit.rule import Keyed, NotChecked, Suspicion, Text, unless
 from nomad_testkit.audit.rule import rule as any_rule
 from nomad_testkit.cluster.container_units import excuse
 from nomad_testkit.downloads.agents.versions import upgrade_steps
@@ -21,6 +21,9 @@ rule = partial(any_rule, topic="Runs workloads")
 
 _RUNTIME = re.compile(r"(docker|containerd|podman)\.(service|socket)")
 _DEFAULT_CNI_PATHS = ("", "/opt/cni/bin", "/opt/cni/bin:/usr/libexec/cni")
+_FORWARDERS = {"dnsmasq": "dnsmasq", "unbound": "unbound", "bind": "named", "named.conf": "named"}
+"""The programs other than systemd-resolved, by the beginning of the path of their configuration below /etc."""
+_STUB = "/run/systemd/resolve/stub-resolv.conf"
 _FAILED_PROBES = 3
 _MHZ = (1000, 6500)
 """The plausible speeds of one core."""
@@ -322,10 +325,11 @@ def dns_broken(host: HostFacts) -> Iterator[str]:
 @rule(
     "consul-dns-not-forwarded",
     "error",
-    remedy="Forward Consul's domain to its agent, as setup-systemd-resolved does; with ACLs, give DNS a token.",
+    remedy="Forward Consul's domain to its agent, enable the forwarder, and point /etc/resolv.conf to it, as "
+    "setup-systemd-resolved does; with ACLs, give DNS a token.",
     proof="A lookup by the host's resolver fails although a forwarder for the domain is configured.",
 )
-def consul_dns_not_forwarded(host: HostFacts) -> Iterator[Text]:
+def consul_dns_not_forwarded(host: HostFacts) -> Iterator[Text | Keyed]:
     """Tasks cannot find services by their names in Consul."""
     if (consul := host.agents.get("consul")) is None:
         return
@@ -339,9 +343,28 @@ def consul_dns_not_forwarded(host: HostFacts) -> Iterator[Text]:
         found = f"{name} does not resolve, although {forwarder[1]} forwards .{domain}"
         if not (visible or isinstance(consul.tokenless, NotChecked)):
             found += ": the ACLs hide all services from a request without a token"
-        yield unless(doubt, found)
+        if why := _why_not_forwarded(host, forwarder[1], name, domain):
+            # Acceptances hold the text without the reason.
+            yield Keyed(str(unless(doubt, found)), unless(doubt, f"{found}; {why}"))
+        else:
+            yield unless(doubt, found)
     elif "nomad_clients" in host.roles:
         yield Suspicion(f"{name} does not resolve", "that tasks use such names; no forwarder is configured")
+
+
+def _why_not_forwarded(host: HostFacts, source: str, name: str, domain: str) -> str:
+    """Return what keeps the forwarder that `source` configures from being used, and what to do; empty if unknown."""
+    other = next((program for path, program in _FORWARDERS.items() if source.startswith(f"/etc/{path}")), "")
+    if (program := other or "systemd-resolved") in host.section("forwarders.stopped").split():
+        return f"{program} is not running: enable and start it"
+    if other:
+        return ""
+    if host.section(f"resolve {name} by systemd-resolved") == "0":
+        return f"systemd-resolved resolves it, but programs do not ask it: link /etc/resolv.conf to {_STUB}"
+    loaded = [line.lower() for line in host.section("forwarders").splitlines() if line.startswith("systemd-resolved:")]
+    if loaded and domain.lower() not in {word.strip("~.") for line in loaded for word in line.split()}:
+        return "systemd-resolved has not loaded that setting: restart it; a drop-in's name must end with .conf"
+    return ""
 
 
 @rule("version-skew", "warning", scope="cluster", remedy="Finish the upgrade: first all servers, then the clients.")

@@ -1,5 +1,6 @@
 """The audit's rules: on the recordings of real hosts, and on variants of their sound hosts."""
 
+import re
 from typing import Any
 
 from audit_recordings import GONE, NAMES, load, restored
@@ -10,7 +11,7 @@ from detectors.case import Case, Cases
 from nomad_testkit.audit import Report, Rule, rules
 from nomad_testkit.audit.judge import judge
 from nomad_testkit.audit.result import apply_waivers
-from nomad_testkit.baseline.sources.findings import finding_result
+from nomad_testkit.baseline.sources.findings import finding_result, stored
 from nomad_testkit.results.result import FAILED, Result
 
 SOUND, UNCHECKED = "sound", "not checked"
@@ -350,6 +351,25 @@ def workloads() -> Cases:
     for verdict, name, services in ((ERROR, "all hidden", []), (SUSPICION, "one hidden", ["web"])):
         hidden = client("consul", SECURE).host(**unresolved).agent(tokenless={"services": services})
         yield judged(verdict, f"consul-dns-not-forwarded: {name}", hidden)
+    drop_in = "/etc/systemd/resolved.conf.d/consul.conf:Domains=~consul"
+    loaded, dnsmasq = f"{drop_in}\nsystemd-resolved:Global: ~consul", "/etc/dnsmasq.d/10:server=/consul/::1"
+    by_resolved = "resolve consul.service.consul by systemd-resolved"
+    for name, forwarders, stopped, status, why in (
+        ("resolved is stopped", drop_in, "systemd-resolved\nnamed", "", "; systemd-resolved is not running: enable"),
+        ("dnsmasq is stopped", dnsmasq, "dnsmasq\nnamed", "1", "; dnsmasq is not running: enable"),
+        ("BIND is stopped", '/etc/bind/named.conf:zone "consul" {', "named", "", "; named is not running: enable"),
+        ("another is stopped", dnsmasq, "systemd-resolved", "", "$"),
+        ("resolved is bypassed", loaded, "dnsmasq", "0", "; .* programs do not ask it: link /etc/resolv.conf"),
+        ("not loaded", f"{drop_in}\nsystemd-resolved:Global:", "", "1", "; .* has not loaded that setting: restart"),
+        ("no response", loaded, "dnsmasq", "1", "$"),
+    ):
+        sections = {"forwarders": forwarders, "forwarders.stopped": stopped, by_resolved: status}
+        broken = client("consul", SECURE).host(sections=unresolved["sections"] | sections)
+        broken = broken.agent(tokenless={"services": ["consul"]})
+        (finding,) = broken.judged_by("consul-dns-not-forwarded").findings
+        assert re.search(rf"forwards \.consul{why}", finding.found), f"{name}: {finding.found}"
+        assert stored(finding).endswith("forwards .consul"), "acceptances hold this text"
+        yield judged(ERROR, f"consul-dns-not-forwarded: {name}", broken)
     yield judged(SOUND, "consul-dns-not-forwarded: no Consul", client(recording=SECURE).host(consul=GONE, **unresolved))
     yield judged(UNCHECKED, "dns-broken: connected", client().connected())
 
