@@ -31,7 +31,7 @@ def test_a_strict_umask_does_not_affect_the_hosts_files(debian: LocalImage, tmp_
         ):
             written = "/ /etc/resolv.conf /etc/hostname /etc/ssl/certs/ca-certificates.crt /usr/local/share"
             box.run("true")
-            modes = box.ssh.run(f"stat -c '%a %n' {written}").stdout
+            modes = box.ssh.run(f"stat -L -c '%a %n' {written}").stdout
             assert [line.split()[0] for line in modes.splitlines()] == ["755", "644", "644", "644", "755"], modes
             assert box.ssh.run("getent hosts ec2.us-east-1.amazonaws.com && umask").stdout.strip().endswith("0022")
     finally:

@@ -35,7 +35,7 @@ in_root systemctl --quiet mask \
     systemd-ask-password-wall.path systemd-firstboot.service
 # Users are made when packages are installed, and nothing in /etc or /var waits to be updated at the first boot.
 in_root systemctl --quiet mask systemd-sysusers.service
-# There for who wants Consul's names resolved; as in Debian's own images, nothing stands between a host and its VPC's DNS.
+# A layer enables systemd-resolved where this image stands in for one that runs it: targets/embedded/resolvers.py.
 in_root systemctl --quiet disable dnsmasq.service systemd-resolved.service
 rm -f "$root/etc/resolv.conf"
 # Started by the first program that talks to them, not by each boot.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import re
 import shutil
 import tempfile
 import threading
@@ -47,6 +48,7 @@ updates:
 
 There is no DHCP server, so cloud-init must not find a DHCP client.
 """
+_RESOLV_CONF = "etc/resolv.conf"
 _RESOLVED = "etc/systemd/resolved.conf.d/50-nomad-testkit-cloud.conf"
 _LINK_DNS = "etc/systemd/system/systemd-resolved.service.d/50-nomad-testkit-cloud.conf"
 _TELL_RESOLVED = """\
@@ -122,7 +124,7 @@ APT::Update::Pre-Invoke {{ "echo '{EXPLANATION}{NO_EGRESS}' >&2"; }};
 """Settings with which apt fails at once and says why."""
 INJECTED = (
     _APT,
-    "etc/resolv.conf",
+    _RESOLV_CONF,
     "etc/hostname",
     *trust.INJECTED,
     *_CLOUD_INIT,
@@ -142,13 +144,14 @@ def inject(root: ImageRoot, hostname: str, *, certificate: str, search_domain: s
     exec driver.
     """
     foreign = not root.is_file(BUNDLED)
-    link = root.link("etc/resolv.conf")
-    if link is None or (foreign and "systemd/resolve" not in link):
-        # No program of the image configures the network here, so none would create the link's target.
+    # No program of a foreign image configures the network here, so none would create the target of another link.
+    is_kept = "systemd/resolve" in (root.link(_RESOLV_CONF) or "") if foreign else has_own_resolv_conf(root)
+    if not is_kept:
         why = "" if egress else f"# {EXPLANATION}{NO_EGRESS}\n"
-        root.write("etc/resolv.conf", f"{why}nameserver {RESOLVER_ADDRESSES[-1]}\nsearch {search_domain}\n")
+        root.write(_RESOLV_CONF, f"{why}nameserver {RESOLVER_ADDRESSES[-1]}\nsearch {search_domain}\n")
     elif foreign:
         root.write(_RESOLVED, f"[Resolve]\nFallbackDNS=\nFallbackDNS={RESOLVER_ADDRESSES[-1]}\n")
+    if is_kept or not foreign:  # user data may start the base image's systemd-resolved
         root.write(_LINK_DNS, _TELL_RESOLVED.format(address=RESOLVER_ADDRESSES[-1], domain=search_domain))
     if not egress and root.is_file("usr/bin/apt-get"):
         root.write(_APT, _OFFLINE)
@@ -156,6 +159,15 @@ def inject(root: ImageRoot, hostname: str, *, certificate: str, search_domain: s
     for name, text in (_BRIDGE | _CLOUD_INIT | _SETUP if foreign else _BRIDGE).items():
         root.write(name, text)
     trust.trust(root, certificate)
+
+
+def has_own_resolv_conf(root: ImageRoot) -> bool:
+    """Whether an image that is built on the bundled one has a link there, or a file that leads to its own forwarder.
+
+    Any other file is replaced, since only the embedded EC2's resolver knows its names.
+    """
+    first = re.search(r"(?m)^nameserver\s+(\S+)", root.text(_RESOLV_CONF))
+    return root.is_link(_RESOLV_CONF) or bool(first and first[1].startswith(("127.", "::1")))
 
 
 def inject_for_old_systemd(root: ImageRoot) -> None:
@@ -242,8 +254,12 @@ class ImageStore:
             with seen_by_host(storage, base) if base else contextlib.nullcontext(storage) as source:
                 container_storage.save(source, layer)
         root = ImageRoot(layer)
+        lower = [ImageRoot(one) for one in self.layers(below)]
+        # Without the file that a template has put in its place, a stand-in's link to systemd-resolved would come back.
+        hides_link = any(one.is_file(BUNDLED) for one in lower) and any(one.is_link(_RESOLV_CONF) for one in lower)
         for injected in INJECTED:
-            if not root.is_link(injected):  # systemd-resolved makes /etc/resolv.conf a link
+            # systemd-resolved makes /etc/resolv.conf a link.
+            if not (root.is_link(injected) or (injected == _RESOLV_CONF and hides_link)):
                 root.remove(injected)
         remove_tools(root)
         remove_boot_tools(root)

@@ -19,6 +19,7 @@ from nomad_testkit.downloads.agents.mirror import pack
 from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 from nomad_testkit.modules.bundle import host_scripts
+from nomad_testkit.targets.embedded.resolvers import DEBIAN_12, resolver_layers, without_resolver
 from nomad_testkit.targets.embedded.single_host import await_state, single_host
 
 if TYPE_CHECKING:
@@ -35,11 +36,11 @@ _INSTALL_SECONDS = 180.0
 
 
 def base(cache: Cache, progress: Progress) -> LocalImage:
-    """Return the base image, from the cache or built now. Raise ImageError or CacheError."""
-    root = base_image.base_image(cache, progress)
-    key = base_image.image_key()
+    """Return the base image with Debian 12's resolver, from the cache or built now. Raise ImageError or CacheError."""
+    layers = (*resolver_layers(cache, DEBIAN_12), base_image.base_image(cache, progress))
+    key = {**base_image.image_key(), "resolver": repr(DEBIAN_12)}
     facts = (base_image.DESCRIPTION, ON_EC2[machine_architecture()], base_image.OWNER_ID)
-    return LocalImage(image_id(key), base_image.NAME, (root,), *facts, imitation=True)
+    return LocalImage(image_id(key), base_image.NAME, layers, *facts, imitation=True)
 
 
 def agents_image(
@@ -49,6 +50,8 @@ def agents_image(
 
     Raise ImageError, CacheError, Ec2Error, or HostError with the output of an install script.
     """
+    # It stands in for no particular system, so its hosts are spared the start of systemd-resolved.
+    below = without_resolver(below)
     key = image_key(below, agents)
     content = cache.get(KIND, key, lambda folder: _build(folder / "layer", below, agents, region, progress), progress)
     versions = " ".join(f"{agent.name} {agent.version}" for agent in agents)

@@ -15,7 +15,7 @@ from nomad_testkit.downloads.source_images.transfer import SourceUnavailable
 from nomad_testkit.ec2.machines import old_systemd
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 from nomad_testkit.settings.source_lines import KEY, SourceLine
-from nomad_testkit.targets.embedded import image_builder, imported
+from nomad_testkit.targets.embedded import image_builder, imported, resolvers
 from nomad_testkit.targets.embedded.stand_in_image import default_login, mapped_image, stand_in_image
 from nomad_testkit.targets.embedded.vendor_images import disk_image, vendor_image
 
@@ -75,8 +75,11 @@ class Answers:
         """Answer with the base image, which has no agents."""
         cache, login = Cache(), _usable(login) or catalogue.usual_login(lookup) or "admin"
         below = image_builder.base(cache, self.progress)
-        self.with_image(lookup, stand_in_image(cache, below, lookup, name=name_for(lookup), login=login))
-        mapped = f" ({cited(line)})" if (line := self.line(lookup)) else ""
+        line = self.line(lookup)
+        resolver = resolvers.of_system(line.system) if line and line.system else resolvers.of_lookup(lookup)
+        image = stand_in_image(cache, below, lookup, name=name_for(lookup), login=login, resolver=resolver)
+        self.with_image(lookup, image)
+        mapped = f" ({cited(line)})" if line else ""
         text = f"the kit's minimal Debian 12, with the login {login}, stands in for {lookup}{mapped}: {why}"
         substitutions.state(substitutions.of_stand_in(text), self.progress)
 

@@ -17,6 +17,7 @@ from nomad_testkit.downloads.source_images import catalogue
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.layers import LocalImage, image_id
+from nomad_testkit.targets.embedded.resolvers import Resolver, resolver_layers, without_resolver
 
 _OWN_LOGIN = "admin"
 _ACCOUNTS = ("passwd", "shadow", "group", "gshadow", "subuid", "subgid")
@@ -29,13 +30,17 @@ _GET_LISTS = f"bootcmd: ['rm /{_LISTS}; timeout 120 apt-get -qq -o Acquire::Retr
 """Ubuntu's images come with package lists, so templates install without an update. This runs once, before SSH works."""
 
 
-def stand_in_image(cache: Cache, below: LocalImage, lookup: Lookup, *, name: str, login: str) -> LocalImage:
+def stand_in_image(
+    cache: Cache, below: LocalImage, lookup: Lookup, *, name: str, login: str, resolver: Resolver | None
+) -> LocalImage:
     """Return an image that only the lookup for which it was made finds; it is never stored. Raise CacheError."""
-    layers, owner = below.layers, catalogue.example_owner(lookup)
+    layers = (*resolver_layers(cache, resolver), *without_resolver(below).layers)
+    owner = catalogue.example_owner(lookup)
     if login != _OWN_LOGIN:
         key = {"base": below.image_id, "login": login, "lists": hashlib.sha256(_GET_LISTS.encode()).hexdigest()[:8]}
-        layers = (cache.get("stand-in-login", key, lambda layer: _add_login(layer, below.layers[0], login)), *layers)
-    identity = image_id({"base": below.image_id, "name": name, "owner": owner, "login": login, "lookup": str(lookup)})
+        layers = (cache.get("stand-in-login", key, lambda layer: _add_login(layer, below.layers[-1], login)), *layers)
+    facts = {"name": name, "owner": owner, "login": login, "lookup": str(lookup), "resolver": repr(resolver)}
+    identity = image_id({"base": below.image_id, **facts})
     return LocalImage(
         *(identity, name, layers, f"a stand-in: {below.description}", below.architecture, owner),
         attributes=catalogue.launch_attributes(lookup),

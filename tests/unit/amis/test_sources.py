@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import vendor_mirror
@@ -28,6 +29,7 @@ from nomad_testkit.ec2.machines import old_systemd
 from nomad_testkit.errors import PackerError, SettingsError, headline
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.imported import imported_images
+from nomad_testkit.targets.embedded.source_images import Answers
 from nomad_testkit.targets.embedded.stand_in_image import default_login, login_of, mapped_image
 
 pytestmark = pytest.mark.integration
@@ -141,6 +143,33 @@ def test_the_base_image_serves_for_debian_12_without_the_site(builds: Builds, re
     assert (builds.source(request_)["Name"], builds.stated) == (f"debian-12-{ARCH}-20260210-2384", [])
     builds.site.requests.clear()
     assert (builds.source(request_, bundled=True)["ImageId"], builds.stated, builds.site.requests) == (AMI, [], [])
+
+
+@pytest.mark.parametrize(
+    ("request_", "system", "target"),
+    [
+        (UBUNTU, "", "stub-resolv.conf"),
+        (named(CANONICAL, "ubuntu-pro-server/images/*jammy*"), "", "stub-resolv.conf"),
+        (named(CANONICAL, "ubuntu/images/*ubuntu-xenial-16.04-*"), "", None),
+        (named(base_image.OWNER_ID, "debian-11-*"), "", None),
+        (named(base_image.OWNER_ID, "debian-13-*"), "", "stub-resolv.conf"),
+        (named("amazon", "amzn2-ami-hvm-*"), "", None),
+        (named("amazon", "al2023-ami-2023.*"), "", "resolv.conf"),
+        (named("amazon", "al2023-ami-ecs-hvm-*"), "", "resolv.conf"),
+        (named("111122223333", "corp-base-*"), "", None),
+        (named("111122223333", "corp-base-*"), "debian-12", "resolv.conf"),
+        (named("111122223333", "corp-base-*"), "ubuntu-22.04", "stub-resolv.conf"),
+    ],
+    ids=str,
+)
+@pytest.mark.usefixtures("builds")
+def test_a_stand_in_has_the_resolver_of_its_system(request_: Request, system: str, target: str | None) -> None:
+    lookup = Lookup(owners=tuple(request_["Owners"]), names=tuple(request_["Filters"][0]["Values"]))
+    settings = Settings(source_images=(f"corp-base-* = {system}",) if system else ())
+    cloud = Mock()
+    Answers(cloud, "", settings, print).with_debian(lookup, "admin", "it is offline")
+    links = [layer / "etc/resolv.conf" for layer in cloud.add_image.call_args.args[0].layers]
+    assert [link.readlink().name for link in links if link.is_symlink()] == ([target] if target else [])
 
 
 @pytest.mark.parametrize("request_", [UBUNTU, *NOT_IN_CATALOGUE], ids=str)

@@ -11,6 +11,7 @@ import re
 from nomad_testkit.ec2.machines.disk import fstab
 from nomad_testkit.ec2.machines.disk.layout import BUNDLED, EFI, ROOT, Layout
 from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.ec2.machines.layers import has_own_resolv_conf
 from nomad_testkit.ec2.vpc.network import RESOLVER_ADDRESSES
 
 _UNITS = "etc/systemd/system"
@@ -30,6 +31,7 @@ _MASKED = (
     "multi-user.target.wants/systemd-logind.service",
 )
 _INSTEAD_OF_DHCP = f"{_UNITS}/systemd-resolved.service.d/50-embedded-ec2.conf"
+"""Only AMIs of release 0.9 and earlier have it."""
 _NO_NETWORK = re.compile(r"^network:\n  config: disabled.*\n", re.MULTILINE)
 _GROWTH = "growpart: {mode: auto}\nresize_rootfs: true\n"
 """cloud-init's defaults; that of this image skips the modules for which no key asks."""
@@ -49,7 +51,7 @@ def undo_tuning(root: ImageRoot, layout: Layout, search_domain: str) -> None:
     root.write_link(f"{_UNITS}/multi-user.target.wants/systemd-networkd.service", _packaged("systemd-networkd"))
     waiting = "systemd-networkd-wait-online"
     root.write_link(f"{_UNITS}/network-online.target.wants/{waiting}.service", _packaged(waiting))
-    if not root.is_link("etc/resolv.conf"):  # systemd-networkd would only tell systemd-resolved
+    if not has_own_resolv_conf(root):  # systemd-networkd would only tell systemd-resolved
         root.write("etc/resolv.conf", f"nameserver {RESOLVER_ADDRESSES[-1]}\nsearch {search_domain}\n")
 
     # At the end, so that the AMI's own lines keep their numbers.
