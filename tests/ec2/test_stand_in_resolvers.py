@@ -7,6 +7,7 @@ import pytest
 from ec2_box import Box, Launch
 from script_host import ScriptHost
 
+from nomad_testkit.baseline.sources.host import script as host_script
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.handle import EmbeddedEc2
@@ -72,6 +73,15 @@ def test_the_base_image_has_debian_12s_resolver(box: Box) -> None:
     assert box.run("systemctl is-active systemd-resolved").strip() == "active"
     assert box.run("readlink /etc/resolv.conf").strip() == "/run/systemd/resolve/resolv.conf"
     assert box.run("grep '^[^#]' /etc/resolv.conf").splitlines() == ["nameserver 172.31.0.2", "search ec2.internal"]
+
+
+def test_a_night_sees_the_name_servers_behind_the_link(box: Box) -> None:
+    """Otherwise they are a loss when /etc/resolv.conf becomes a link."""
+    box.run("systemd-run --quiet --unit=task -p Type=exec --setenv=NOMAD_ALLOC_ID=a1 sleep infinity")
+    try:
+        assert "resolver raw_exec\nnameserver 172.31.0.2\n" in box.run(host_script([], {"raw_exec": "a1"}, []))
+    finally:
+        box.run("systemctl stop task")
 
 
 @pytest.mark.parametrize(("system", "is_enough"), [("debian-12", False), ("ubuntu-24.04", True)])

@@ -34,7 +34,9 @@ task() {  # a driver and an allocation's id
   done
   section "resolves $1"
   [ ! -x "$root/usr/bin/getent" ] || resolves nsenter --target "$pid" --net --mount --root
-  section "resolver $1"; [ -L "$root/etc/resolv.conf" ] || grep '^nameserver' "$root/etc/resolv.conf"
+  # An absolute link would lead out of the task's root.
+  file=$(readlink "$root/etc/resolv.conf"); case $file in /*) ;; *) file=/etc/resolv.conf;; esac
+  section "resolver $1"; grep '^nameserver' "$root$file"
 }
 
 section clock; date +%s.%N
