@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from nomad_testkit.ec2.machines.image_root import ImageRoot
-from nomad_testkit.ec2.machines.layers import inject
+from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage, inject
 from nomad_testkit.ec2.machines.trust import distrust
 
 CERTIFICATE = "-----BEGIN CERTIFICATE-----\nthe cloud's\n-----END CERTIFICATE-----\n"
@@ -78,3 +78,18 @@ def test_the_base_image_has_its_own_settings(disk: ImageRoot) -> None:
     disk.write("etc/cloud/cloud.cfg.d/90_embedded_ec2.cfg", "")
     prepare(disk)
     assert not disk.is_file("etc/cloud/ds-identify.cfg")
+
+
+@pytest.mark.parametrize(("server", "booted"), [("127.0.0.1", "127.0.0.1"), ("192.0.2.1", "172.31.0.2")])
+def test_a_file_in_place_of_a_stand_ins_link_stays_a_file(server: str, booted: str, tmp_path: Path) -> None:
+    for name in ("base", "disk"):
+        (tmp_path / name).mkdir()
+        ImageRoot(tmp_path / name).write("etc/cloud/cloud.cfg.d/90_embedded_ec2.cfg", "")
+    ImageRoot(tmp_path / "base").write_link("etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
+    ImageRoot(tmp_path / "disk").write("etc/resolv.conf", f"nameserver {server}\n")
+    store = ImageStore(tmp_path / "made", [LocalImage("ami-base", "base", (tmp_path / "base",))])
+    store.add("ami-new", tmp_path / "disk", "ami-base")
+    image = ImageRoot(tmp_path / "made/ami-new")
+    assert image.is_file("etc/resolv.conf"), "the link below would come back"
+    prepare(image)
+    assert f"nameserver {booted}\n" in image.text("etc/resolv.conf")

@@ -89,3 +89,19 @@ def test_a_package_that_is_missing_is_installed(
     monkeypatch.setenv("DEBIAN_FRONTEND", "noninteractive")
     assert install_dnsmasq.main([], host, root=root) == 0
     assert host.commands[1 : 1 + len(commands)] == commands
+
+
+def test_dnsmasq_becomes_the_server_of_systemd_resolved(host: FakeHost, root: Path) -> None:
+    (root / "etc/resolv.conf").unlink()
+    (root / "etc/resolv.conf").symlink_to("../run/systemd/resolve/resolv.conf")
+    assert install_dnsmasq.main([], host, root=root) == 0
+    assert "DNS=127.0.0.1\nDomains=~consul\n" in (root / install_dnsmasq.RESOLVED_DROP_IN).read_text()
+    assert not (root / install_dnsmasq.DROP_IN).exists(), "it would replace the link"
+
+
+def test_amazon_linux_cannot_turn_the_stub_off_again(host: FakeHost, root: Path) -> None:
+    name = "systemd/resolved.conf.d/resolved-disable-stub-listener.conf"
+    (root / "usr/lib" / name).parent.mkdir(parents=True)
+    (root / "usr/lib" / name).write_text("[Resolve]\nDNSStubListener=no\n")
+    assert setup_systemd_resolved.main([], host, root=root) == 0
+    assert "DNSStubListener" not in (root / "etc" / name).read_text()
