@@ -32,6 +32,7 @@ _MASKED = (
 )
 _INSTEAD_OF_DHCP = f"{_UNITS}/systemd-resolved.service.d/50-embedded-ec2.conf"
 """Only AMIs of release 0.9 and earlier have it."""
+_USE_DOMAIN = "[DHCPv4]\nUseDomains=yes\n"
 _NO_NETWORK = re.compile(r"^network:\n  config: disabled.*\n", re.MULTILINE)
 _GROWTH = "growpart: {mode: auto}\nresize_rootfs: true\n"
 """cloud-init's defaults; that of this image skips the modules for which no key asks."""
@@ -53,6 +54,9 @@ def undo_tuning(root: ImageRoot, layout: Layout, search_domain: str) -> None:
     root.write_link(f"{_UNITS}/network-online.target.wants/{waiting}.service", _packaged(waiting))
     if not has_own_resolv_conf(root):  # systemd-networkd would only tell systemd-resolved
         root.write("etc/resolv.conf", f"nameserver {RESOLVER_ADDRESSES[-1]}\nsearch {search_domain}\n")
+    # This image finds its own name only by the search domain; Debian's has libnss-myhostname.
+    for link in ("ens5", "eth0"):
+        root.write(f"etc/systemd/network/10-cloud-init-{link}.network.d/50-embedded-ec2.conf", _USE_DOMAIN)
 
     # At the end, so that the AMI's own lines keep their numbers.
     text = root.text("etc/fstab")
