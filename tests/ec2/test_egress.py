@@ -1,8 +1,11 @@
 """With egress hosts reach the internet, but not this machine; without it they fail at once."""
 
 import socket
+import subprocess
+import sys
 from pathlib import Path
 
+import pytest
 from ec2_box import Box, Launch
 
 from nomad_testkit.ec2.handle import EmbeddedEc2
@@ -14,6 +17,24 @@ PACKAGES = """\
 #cloud-config
 packages: [hello]
 """
+WITH_SHARED_MOUNTS = """\
+import subprocess
+from pathlib import Path
+from nomad_testkit.ec2.handle import EmbeddedEc2
+
+subprocess.run(["mount", "--make-rshared", "/"], check=True)
+before = Path("/proc/self/mountinfo").read_text()
+with EmbeddedEc2.start(region="us-east-1", images=[], egress=True):
+    assert Path("/proc/self/mountinfo").read_text() == before
+"""
+
+
+@pytest.mark.quick
+def test_a_machine_with_shared_mounts_keeps_them() -> None:
+    """systemd shares all mounts. Here they are shared only within a copy, so that a failure harms nothing."""
+    subprocess.run(
+        ["unshare", "--mount", "--propagation=private", sys.executable, "-c", WITH_SHARED_MOUNTS], check=True
+    )
 
 
 def test_user_data_installs_a_package(debian: LocalImage, tmp_path: Path) -> None:
