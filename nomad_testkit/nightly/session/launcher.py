@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import pickle
 import sys
 from collections.abc import Callable, Sequence
@@ -24,6 +25,7 @@ from nomad_testkit.report.model import RunReport, TestRecord
 
 PASSED, FAILED = 0, 1
 """The statuses of pytest that are a verdict."""
+_TEMPORARY = "PYTEST_DEBUG_TEMPROOT"
 
 
 @dataclass(frozen=True)
@@ -84,8 +86,10 @@ def run_session(
         )
         if note := shared_note():
             request = replace(request, providers=str(note))
+        # pytest would keep the temporary directories of its last sessions. Unlike --basetemp, this overrides nobody.
+        pytest = ["env", f"{_TEMPORARY}={os.environ.get(_TEMPORARY) or scratch}", sys.executable, "-m", "pytest"]
         ended = run_child(
-            [sys.executable, "-m", "pytest", "--pyargs", SUITE, request.option(scratch / "request.json"), *options],
+            [*pytest, "--pyargs", SUITE, request.option(scratch / "request.json"), *options],
             quiet=quiet,
             log=output.file if watch.output else log,
             follow=[output, channel, Followed(waits, whole_lines(watch.wait))],
