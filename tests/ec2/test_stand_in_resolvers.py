@@ -7,11 +7,13 @@ import pytest
 from ec2_box import Box, Launch
 from script_host import ScriptHost
 
+from nomad_testkit.audit.script import script as audit_script
 from nomad_testkit.baseline.sources.host import script as host_script
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.machines.layers import LocalImage
+from nomad_testkit.files.scripts import sections
 from nomad_testkit.targets.embedded.resolvers import of_system
 from nomad_testkit.targets.embedded.stand_in_image import stand_in_image
 
@@ -89,7 +91,9 @@ def test_the_drop_in_is_enough_only_with_the_stub(system: str, is_enough: bool, 
     with boot(stand_in(system)) as host:
         host.run(DROP_IN)
         assert resolves_consul(host) == is_enough
-        host.run("resolvectl query consul.service.consul")
+        seen = sections(host.run(audit_script([], [], ["consul.service.consul"])))
+        assert seen.get("resolve consul.service.consul by systemd-resolved") == (None if is_enough else "0")
+        assert seen["forwarders.stopped"].split() == ["dnsmasq", "unbound", "named"]
 
 
 @pytest.mark.parametrize(
