@@ -6,7 +6,7 @@ import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from nomad_testkit.amis.packer.prepared import Prepared
 from nomad_testkit.amis.packer.program import Binary, Made, Template
 from nomad_testkit.amis.sources import SourceImages
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.cluster.simulated import Simulated
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.readiness import Readiness
@@ -53,7 +54,9 @@ from nomad_testkit.sweep.packer_leftovers import ami_name, untagged
 from nomad_testkit.targets import remedy_for_ami, without_stored_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error, is_not_found, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
-from nomad_testkit.targets.base import LaunchRequest, Target, find_image, is_real_account, snapshots_of
+from nomad_testkit.targets.aws.target import AwsTarget
+from nomad_testkit.targets.base import LaunchRequest, Target, find_image, is_real_account, offering, snapshots_of
+from nomad_testkit.targets.login.description import Login
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
@@ -116,6 +119,9 @@ def built(
             f"the build leaves out {', '.join(checked.withheld)} of {path}, so that it cannot replace or pass for "
             "production's AMI; --nomad-allow-outside NAME keeps one"
         )
+    for placed in checked.placements.values() if checked else ():
+        for line in placed.lines:
+            progress(line)
     simulated = Simulated(target, progress)
     with (
         _cause_last(),
@@ -310,8 +316,8 @@ def launched(settings: Settings, ami: str, *, ssh_user: str, target: Target, pro
     hosts: list[Host] = []
     with new_run(settings, hosts, target=target, progress=progress) as run:
         progress(f"launching {ami} ({facts.get('Name', '')}) as {run.run_id}")
-        network = target.network()
         kind = INSTANCE_TYPES.get(facts.get("Architecture", ""), INSTANCE_TYPES["x86_64"])
+        network = offering(target.client("ec2"), target.network(), [kind])
         target.check_capacity([LaunchRequest("image", 1, kind, ami, subnets=network.subnets[:1])], progress=progress)
         steps = instance_plan(
             run_id=run.run_id,
@@ -323,9 +329,17 @@ def launched(settings: Settings, ami: str, *, ssh_user: str, target: Target, pro
             more_tags=expiry_tags(target.time_limit),
         )
         apply(steps, target.client, run.journal, deadline=deadline)
+        secrets = None
+        if settings.aws_jump_host and isinstance(target, AwsTarget) and target.reach(network.subnets[0]).is_closed:
+            key = str(run.key_path.absolute())
+            login = Login(run.run_id, target.describe(), key, {"image": key}, only_user=ssh_user, opened=target)
+            secrets = replace(
+                RunSecrets.empty(run.secrets_path), login=replace(login, jump_host=settings.aws_jump_host)
+            )
 
         def make(instance: Instance) -> Host:
-            hosts.append(Host(instance, address=target.address(instance), ssh_user=ssh_user, key_path=run.key_path))
+            address = target.address(instance)
+            hosts.append(Host(instance, address=address, ssh_user=ssh_user, key_path=run.key_path, secrets=secrets))
             return hosts[-1]
 
         boot = Boot(f"{ami} as {run.run_id}", deadline, say=progress)

@@ -15,6 +15,7 @@ from nomad_testkit.agents.access import SHELL
 from nomad_testkit.cluster.shell_environment import cached_programs, shell_environment
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh.forwarding import forwarded
+from nomad_testkit.targets.base import as_target
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -43,6 +44,8 @@ def environment_of(cluster: Cluster) -> Iterator[dict[str, str]]:
             cluster.describe(), region=cluster.target.region, servers=urls, programs=cached_programs(cluster)
         )
         inherited = {name: value for name, value in os.environ.items() if name not in shell.unset}
+        if cluster.target.name == "aws":
+            inherited |= stack.enter_context(as_target(cluster.target).in_place_of_aws())
         secrets = {name: file.read_text().strip() for name, file in shell.files.items()}
         path = os.pathsep.join([*map(str, shell.programs), os.environ.get("PATH", os.defpath)])
         yield {**inherited, **server_names, **shell.values, **secrets, "PATH": path}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol, TypeGuard
 
@@ -136,7 +136,10 @@ class Target(Source, Protocol):
         ...
 
     def in_place_of_aws(self) -> AbstractContextManager[Mapping[str, str]]:
-        """Yield the variables by which programs that know only AWS's own endpoints reach the target instead."""
+        """Yield the variables by which other programs reach the target, also old ones.
+
+        For the embedded EC2, these replace AWS's own endpoints. For an account, they lead to the checked credentials.
+        """
         ...
 
     def keep(self) -> None:
@@ -260,6 +263,21 @@ def find_zones(ec2: Any, instance_type: str) -> set[str]:
         LocationType="availability-zone", Filters=filters
     )
     return {offering["Location"] for page in pages for offering in page["InstanceTypeOfferings"]}
+
+
+def offering(ec2: Any, network: Network, instance_types: Iterable[str]) -> Network:
+    """Leave out the zones that lack an instance type, as older zones do.
+
+    If no zone has the type, or the zones cannot be read, all stay: the target's own checks report that.
+    """
+    from nomad_testkit.targets.aws.errors import AWS_ERRORS
+
+    subnets = network.subnets
+    for instance_type in instance_types:
+        with suppress(*AWS_ERRORS):
+            offered = find_zones(ec2, instance_type)
+            subnets = tuple(subnet for subnet in subnets if subnet.availability_zone in offered) or subnets
+    return Network(network.vpc_id, subnets)
 
 
 def console_output(ec2: Any, instance_id: str) -> str:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from nomad_testkit.amis.packer import guard
 from nomad_testkit.amis.packer.guard import AMI_BUILDERS, WITHHELD, Refusal
 from nomad_testkit.amis.packer.outline import Build, Outline
+from nomad_testkit.amis.packer.placement import Placement, placement
 from nomad_testkit.amis.packer.private_copy import Changes, private_copy
 from nomad_testkit.amis.packer.program import Template
 from nomad_testkit.amis.packer.values import Values
@@ -18,6 +19,7 @@ from nomad_testkit.hcl.blocks import UNKNOWN
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
 from nomad_testkit.targets.aws.errors import aws_errors_as, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
+from nomad_testkit.targets.aws.target import AwsTarget
 from nomad_testkit.targets.base import Target, default_network
 
 _NO_RUN = "nt-00000000-000000"
@@ -41,6 +43,8 @@ class Checked:
     built_in: Collection[str] = ()
     """The required plugins for which Packer's built-in ones stand in."""
     ansible_user: str = ""
+    placements: Mapping[int, Placement] = field(default_factory=dict)
+    """By its index in the outline, the network of each build that names none."""
 
     @classmethod
     def of(
@@ -53,17 +57,21 @@ class Checked:
         groups: dict[str, Group] = {}
         # With consent to other credentials, a group of this account may be of no use.
         own = [one for one in builds if not any(key in allowed and key in one.keys() for key in guard.ACCESS)]  # noqa: SIM118
+        placements = _placements(outline, own, values, target)
         for build in own if version < FIRST_THAT_TAGS else ():
             group = group_for(build, values) if build.type == guard.EBS else None
             if isinstance(group, Refusal):
                 found.append(group)
             elif group:
-                groups[build.names[0]] = group
+                placed = next((one for index, one in placements.items() if outline.builds[index] is build), None)
+                groups[build.names[0]] = replace(group, vpc_id=placed.settings["vpc_id"]) if placed else group
         guard.refuse(template.path, found, allowed)
         keys = {key for build in builds if build.type in AMI_BUILDERS for key in build.keys()}  # noqa: SIM118
         withheld = {WITHHELD[key] for key in keys & WITHHELD.keys()} - {*allowed}
         regions = {name for build in builds for name in values.texts(build.value("ami_regions"))} - {UNKNOWN}
-        return cls(outline, target, allowed, groups, tuple(sorted(withheld)), tuple(sorted(regions)))
+        return cls(
+            outline, target, allowed, groups, tuple(sorted(withheld)), tuple(sorted(regions)), placements=placements
+        )
 
     @contextmanager
     def copy(self, template: Template, tags: Mapping[str, str] | None = None) -> Iterator[Template]:
@@ -79,7 +87,21 @@ class Checked:
             changes = Changes(
                 run_id, tags, target.region, target.endpoint_url, self.allowed, groups, self.built_in, self.ansible_user
             )
+            changes = replace(changes, networks={index: one.settings for index, one in self.placements.items()})
             yield replace(template, path=stack.enter_context(private_copy(self.outline.argument, changes)))
+
+
+def _placements(outline: Outline, builds: Sequence[Build], values: Values, target: Target) -> dict[int, Placement]:
+    """Place those of these builds that launch an instance. Raise DeployError."""
+    if not isinstance(target, AwsTarget):
+        return {}
+    launching = [build for build in builds if build.type in AMI_BUILDERS and build.type != "amazon-chroot"]
+    with aws_errors_as(DeployError, "the network for the build could not be chosen"):
+        return {
+            index: found
+            for index, build in enumerate(outline.builds)
+            if any(build is one for one in launching) and (found := placement(build, values, target))
+        }
 
 
 @dataclass(frozen=True, slots=True)

@@ -36,6 +36,8 @@ class Changes:
     """The required plugins for which Packer's built-in ones stand in."""
     ansible_user: str = ""
     """The user for Ansible provisioners that have none."""
+    networks: Mapping[int, Mapping[str, str]] = field(default_factory=dict)
+    """By the index of a build in its outline, the settings that put it into the target's network."""
 
     def removes(self, build: Build, key: str) -> bool:
         """Return whether the copy lacks one of the user's settings."""
@@ -74,6 +76,7 @@ def private_copy(argument: Path, changes: Changes) -> Iterator[Path]:
     """Yield the copy of a file or directory for Packer's command line. Raise PackerError if it is not as intended."""
     outline = Outline.read(argument)
     _edit(outline, changes)
+    _place(outline, changes)
     drop_plugins(outline, changes.built_in)
     set_user(outline, changes.ansible_user)
     with written(outline) as copy:
@@ -148,11 +151,29 @@ def _edit(outline: Outline, changes: Changes) -> None:
                 step.block.source.add(key, value)
 
 
+def _place(outline: Outline, changes: Changes) -> None:
+    """Set the network in the innermost block of each build, since builds with other networks may share its source."""
+    placed: list[Block] = []
+    for index, settings in changes.networks.items():
+        blocks = outline.builds[index].blocks
+        if any(blocks[-1] is block for block in placed):
+            continue
+        placed.append(blocks[-1])
+        for key, value in settings.items():
+            for block in blocks:
+                block.source.remove(key)
+            blocks[-1].source.add(key, value)
+
+
 def _unlike(copy: Outline, changes: Changes, builds: int) -> Iterator[str]:
     """Yield how the copy, parsed again, differs from what was intended."""
     yield from copy.unread
     if len(copy.builds) != builds:
         yield f"found {len(copy.builds)} builds, expected {builds}"
+        return
+    for index, settings in changes.networks.items():
+        build = copy.builds[index]
+        yield from (f"{key} of {build.names[0]}" for key, value in settings.items() if build.value(key) != value)
     for build, number in _numbered(copy):
         own, tags = changes.settings(build, number), dict(changes.tag_blocks(build))
         kept = [key for key in build.keys() if changes.removes(build, key) and key not in {*own, *tags}]  # noqa: SIM118

@@ -27,6 +27,7 @@ from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import ENV_PREFIX, Settings, every_spelling
+from nomad_testkit.targets.aws.account import session_for_child
 
 _GIVEN_AMIS = ("ami", "amis")
 
@@ -89,6 +90,7 @@ def run_base_night(review: Review, first: ExampleRun, checkout: Path, amis: Mapp
     settings = {name: moved(value) for name, value in request.settings.items() if name not in left_out}
     environ = {name: value for name, value in os.environ.items() if name != "GITHUB_ACTIONS"}
     environ |= {f"{ENV_PREFIX}STATE": str(state_path()), f"{ENV_PREFIX}CACHE": str(Cache().root.absolute())}
+    environ |= session_for_child()
     for setting in (one for one in every_spelling() if one.variable in environ):
         environ[setting.variable] = "" if setting.name in left_out else moved(environ[setting.variable])
 

@@ -16,6 +16,7 @@ from typing import IO
 
 from nomad_testkit.files.orphans import lifelines, terminated_if_orphaned
 from nomad_testkit.interrupts import deferred, interruptible_children
+from nomad_testkit.targets.aws.account import session_for_child
 
 Reader = Callable[[bytes], int]
 """Takes what a process has written, and returns how many of those bytes it has used."""
@@ -88,6 +89,7 @@ def run_child(
             stdin=subprocess.DEVNULL if log else None,
             stdout=log or (_STDERR if quiet else None),
             stderr=log,
+            env={**os.environ, **session_for_child()},
             start_new_session=True,  # so that Ctrl-C reaches it once, from here
             pass_fds=[*inherited, *lifelines(), *(one.file.fileno() for one in follow)],
         ) as process,

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
-from functools import cache, cached_property, partial
+from functools import cache, partial
+from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 from nomad_testkit.errors import DeployError, ExampleError, UsageError, did_you_mean
@@ -14,8 +15,12 @@ from nomad_testkit.examples.tables import example_error
 from nomad_testkit.provision.modules.auto_scaling_group import Placement
 from nomad_testkit.targets import is_own_image, remedy_for_ami
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, code_of, unless_missing
-from nomad_testkit.targets.base import Target, find_image, find_zones, one_subnet_per_zone, subnet_of
-from nomad_testkit.targets.network import Network
+from nomad_testkit.targets.aws.network import best_subnets, described_subnets
+from nomad_testkit.targets.aws.target import AwsTarget
+from nomad_testkit.targets.base import Target, find_image, offering, one_subnet_per_zone, subnet_of
+from nomad_testkit.targets.network import Network, Subnet
+
+_ZONE = itemgetter("AvailabilityZone")
 
 
 def survey(example: Example, target: Target) -> dict[str, Placement]:
@@ -48,7 +53,11 @@ class _Survey:
         # Most groups have the same image and instance type.
         self.find_image = cache(partial(find_image, self.ec2))
         self.architectures = cache(partial(_architectures, self.ec2))
-        self.zones = cache(partial(_zones, self.ec2))
+        self.default = cache(self._default)
+        self.offered = cache(partial(offering, self.ec2))
+
+    def _default(self, public: bool) -> Network:
+        return self.target.network(public=public) if isinstance(self.target, AwsTarget) else self.target.network()
 
     def placements(self) -> dict[str, Placement]:
         images = {group.name: self.image(group) for group in self.groups}
@@ -140,27 +149,24 @@ class _Survey:
             found = f"{name!r}, which does not exist"
             raise self.refused(group, "iam_instance_profile_name", found, "the name of an instance profile")
 
-    @cached_property
-    def default(self) -> Network:
-        return self.target.network()
-
     def network(self, group: Group) -> Network:
         """Return the subnets that a group is spread over."""
         module = group.module
-        if not (module.subnet_ids or module.availability_zones or module.vpc_id):
-            return self.offering(group, self.default)
         if module.subnet_ids:
             return self.named(group)
-        vpc_id = module.vpc_id or self.default.vpc_id
+        public = module.associate_public_ip_address
+        if not (module.availability_zones or module.vpc_id):
+            return self.offering(group, self.default(public))
+        vpc_id = module.vpc_id or self.default(public).vpc_id
         subnets = self.subnets("vpc-id", [vpc_id])
         if not subnets:
             raise self.refused(group, "vpc_id", repr(vpc_id), f'a VPC of {self.target.region} with subnets, or ""')
-        # As in the default VPC; of several in a zone, the one with most free addresses.
-        chosen = one_subnet_per_zone(
-            subnets,
-            lambda subnet: (not subnet.get("DefaultForAz"), -subnet["AvailableIpAddressCount"]),
-            everywhere=bool(module.availability_zones),
-        )
+        if module.availability_zones:
+            # Each zone that the example names gets its best subnet; the target's own checks refuse a useless one.
+            in_zones = [list(these) for _, these in groupby(sorted(subnets, key=_ZONE), key=_ZONE)]
+            chosen = tuple(one for these in in_zones for one in self.best(these, public, everywhere=True))
+        else:
+            chosen = self.best(subnets, public)
         if not chosen:
             expected = "one with subnets that have IPv4 addresses, in zones of the region"
             raise self.refused(group, "vpc_id", repr(vpc_id), expected)
@@ -176,10 +182,20 @@ class _Survey:
         return Network(vpc_id, tuple(zones[zone] for zone in dict.fromkeys(module.availability_zones)))
 
     def offering(self, group: Group, network: Network) -> Network:
-        """Leave out the zones that lack a group's instance type, as older zones do, unless it is offered in none."""
-        offered = self.zones(group.module.instance_type)
-        subnets = tuple(subnet for subnet in network.subnets if subnet.availability_zone in offered)
-        return replace(network, subnets=subnets or network.subnets)
+        return self.offered(network, (group.module.instance_type,))
+
+    def best(
+        self, subnets: Sequence[Mapping[str, Any]], public: bool, *, everywhere: bool = False
+    ) -> tuple[Subnet, ...]:
+        """Return one subnet for each zone. The embedded target reaches its hosts whatever their routes."""
+        if isinstance(self.target, AwsTarget):
+            return best_subnets(self.ec2, subnets, public=public, everywhere=everywhere)
+        # As in the default VPC; of several in a zone, the one with most free addresses.
+        return one_subnet_per_zone(
+            subnets,
+            lambda subnet: (not subnet.get("DefaultForAz"), -subnet["AvailableIpAddressCount"]),
+            everywhere=everywhere,
+        )
 
     def named(self, group: Group) -> Network:
         module = group.module
@@ -204,8 +220,7 @@ class _Survey:
         return Network(vpcs[0], tuple(subnet_of(subnets[name]) for name in dict.fromkeys(module.subnet_ids)))
 
     def subnets(self, by: str, values: Sequence[str]) -> list[Mapping[str, Any]]:
-        pages = self.ec2.get_paginator("describe_subnets").paginate(Filters=[{"Name": by, "Values": list(values)}])
-        return [subnet for page in pages for subnet in page["Subnets"]]
+        return described_subnets(self.ec2, by, values)
 
     def security_groups(self, group: Group, network: Network) -> None:
         """Check that a group's additional security groups exist in its VPC."""
@@ -257,10 +272,3 @@ def _architectures(ec2: Any, instance_type: str) -> Sequence[str]:
         return ()
     known: Sequence[str] = types[0]["ProcessorInfo"]["SupportedArchitectures"] if types else ()
     return known
-
-
-def _zones(ec2: Any, instance_type: str) -> set[str]:
-    try:
-        return find_zones(ec2, instance_type)
-    except AWS_ERRORS:  # the target's own checks report it
-        return set()

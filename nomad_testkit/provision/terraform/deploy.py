@@ -10,7 +10,7 @@ import logging
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -215,13 +215,14 @@ def guarded_copy(
     def init(workspace: Workspace) -> None:
         before_init(workspace)
         # It only downloads, perhaps from a bucket: the backend is local, and no provider is configured yet.
-        runner = _runner(workspace, tool, run_id, target, context.tags)
-        pin_nested_calls(workspace, runner, deadline)
-        for line in lift_old_versions(workspace, runner, deadline):
-            substitutions.state(line, context.progress)
-        if not submits_jobs and (jobs := stand_in_for_jobs(workspace, runner, deadline)):
-            substitutions.state(stand_in_line(jobs), context.progress)
-        workspace.prepare(runner, deadline=deadline, progress=progress)
+        with target.in_place_of_aws() if is_real_account(target) else nullcontext({}) as credentials:
+            runner = _runner(workspace, tool, run_id, target, context.tags, **credentials)
+            pin_nested_calls(workspace, runner, deadline)
+            for line in lift_old_versions(workspace, runner, deadline):
+                substitutions.state(line, context.progress)
+            if not submits_jobs and (jobs := stand_in_for_jobs(workspace, runner, deadline)):
+                substitutions.state(stand_in_line(jobs), context.progress)
+            workspace.prepare(runner, deadline=deadline, progress=progress)
 
     workspace, needs_key_pair = prepare(example, tool, context, init)
     choose_stand_in(workspace, example, target, run_id, stand_in)
@@ -406,6 +407,11 @@ def prepare(
             context.progress(f"{what} goes into the variable{'s' if len(told) > 1 else ''} {', '.join(told)}")
         if what != image and (replaced := [name for name in variables if example.variables.get(name)]):
             substitutions.record([f"{what} stands in for the value of {', '.join(replaced)} in {example.folder.name}"])
+    if settings.aws_vpc and is_real_account(target) and not chosen["the target's network"]:
+        context.progress(
+            f"{settings.source('aws_vpc')} does not reach {example.folder.name}, which chooses its own network: it has "
+            "no required variable without a value for a VPC or subnets"
+        )
     if settings.source_required and not values.chosen_image and chosen[image]:
         names = ", ".join(chosen[image])
         line = f"the kit's Debian 12 with Consul and Nomad stands in for the AMI in {names}"

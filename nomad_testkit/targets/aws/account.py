@@ -90,6 +90,17 @@ def roles_for_worker(region: str | None) -> dict[str, Any]:
     return roles
 
 
+def session_for_child() -> dict[str, str]:
+    """Return the variables that spare a further process the MFA code which this one has got. Raise UsageError."""
+    if not _ROLES:
+        return {}
+    session = AwsSession(home_region())
+    if not (variables := session.variables()):
+        return {}
+    _, until = session.keys()
+    return variables | ({"AWS_CREDENTIAL_EXPIRATION": until.isoformat()} if until else {})
+
+
 @dataclass(frozen=True, slots=True)
 class Identity:
     """The caller, as returned by STS GetCallerIdentity."""
@@ -235,19 +246,42 @@ class AwsSession:
         return os.environ.get("AWS_ENDPOINT_URL") or configured
 
     def variables(self) -> dict[str, str]:
-        """Return the session's credentials for programs that cannot get them themselves; empty if they can.
+        """Return the credentials of a profile with MFA, for which no other process knows a code; else nothing."""
+        return self.fixed_variables() if self._asks_for_code() else {}
 
-        Terraform and Packer know no MFA code, nor the process of a profile that has asked for one.
-        """
-        credentials = self._session.get_credentials()
-        if credentials is None or not self._asks_for_code():
+    def fixed_variables(self) -> dict[str, str]:
+        """Return the credentials as environment variables if nothing can renew them; else nothing."""
+        source = self.credentials_source
+        if source == "nowhere" or not (source == "env" or self._asks_for_code()):
             return {}
-        frozen = credentials.get_frozen_credentials()
+        frozen, _ = self.keys()
         return {
             "AWS_ACCESS_KEY_ID": frozen.access_key,
             "AWS_SECRET_ACCESS_KEY": frozen.secret_key,
             **({"AWS_SESSION_TOKEN": frozen.token} if frozen.token else {}),
         }
+
+    def keys(self) -> tuple[Any, datetime | None]:
+        """Return botocore's frozen credentials, and when they expire. Raise UsageError if there are none."""
+        self._resolve_credentials()
+        credentials = self._session.get_credentials()
+        if credentials is None:
+            raise identity_error(aws.NoCredentialsError(), self.region, self.profile)
+        return credentials.get_frozen_credentials(), getattr(credentials, "_expiry_time", None)
+
+    @property
+    def profile(self) -> str:
+        """The name of the profile in use."""
+        return str(self._session.profile_name)
+
+    @property
+    def has_profiles_credentials(self) -> bool:
+        """Whether the credentials stand for those of the profile; keys in the environment may be somebody else's."""
+        return self.credentials_source != "env" or self._asks_for_code()
+
+    def configured(self, kind: str) -> dict[str, dict[str, Any]]:
+        """Return the ``profiles`` or ``services`` of the user's files, by name."""
+        return dict(self._session._session.full_config.get(kind, {}))
 
     def _known_regions(self) -> list[str]:
         partitions = self._session.get_available_partitions()
@@ -280,6 +314,11 @@ def identity_error(error: Exception, region: str, profile: str, known: Sequence[
     login = f"`aws sso login --profile {shlex.quote(profile)}`"
     if isinstance(error, aws.NoCredentialsError):
         return UsageError(f"no AWS credentials were found: {LOG_IN}")
+    if isinstance(error, aws.MissingDependencyException):
+        return UsageError(
+            f"the profile {profile!r} needs a package that is not installed, as those of `aws login` do: "
+            f"run `{shlex.quote(sys.executable)} -m pip install 'botocore[crt]'`"
+        )
     if code in _EXPIRED:
         return UsageError(f"the AWS credentials have expired ({said}): get new ones, for example by {login}")
     if isinstance(error, aws.SSOError | aws.TokenRetrievalError):

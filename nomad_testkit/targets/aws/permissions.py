@@ -41,6 +41,7 @@ _SINCE_0_1 = {
     "ec2:DescribeInstanceTypeOfferings": "zones without the instance type are not left out",
     "ec2:DescribeNetworkAcls": "errors do not name network ACLs that block traffic",
     "ec2:DescribeNetworkInterfaces": "the teardown cannot confirm that a network interface is gone",
+    "ec2:DescribeRouteTables": "public subnets cannot be told from private ones, in which nothing reaches the hosts",
     "iam:ListUserTags": "the sweep does not find IAM users",
     "iam:ListUsers": "the sweep does not find IAM users",
     "tag:GetResources": "the teardown and the sweep cannot search other services for a run's resources",

@@ -3,16 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from nomad_testkit.errors import DeployError, PreflightError, Requirement, TestkitError, UsageError
 from nomad_testkit.targets.aws import cost, permissions, quotas
 from nomad_testkit.targets.aws.account import AwsSession, Identity
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as
-from nomad_testkit.targets.aws.network import chosen_network, describe_network, source_blocks
-from nomad_testkit.targets.base import LaunchRequest, OnEc2, find_image, find_zones
+from nomad_testkit.targets.aws.errors import aws_errors_as
+from nomad_testkit.targets.aws.network import (
+    chosen_network,
+    describe_network,
+    described_subnets,
+    source_blocks,
+    unreachable_launches,
+)
+from nomad_testkit.targets.aws.profiles import handed_over
+from nomad_testkit.targets.aws.routes import Reach, reaches
+from nomad_testkit.targets.base import LaunchRequest, OnEc2, find_image, offering
 from nomad_testkit.targets.network import Network, Subnet
 
 if TYPE_CHECKING:
@@ -43,6 +51,11 @@ class Choices:
     sources: Mapping[str, str]
     """The origin of each choice, for messages."""
 
+    @property
+    def has_jump_host(self) -> bool:
+        """Whether the user has named one. It is no field, since earlier releases refuse those that they do not know."""
+        return "aws_jump_host" in self.sources
+
 
 class AwsTarget(OnEc2):
     """One region of the account that the user named."""
@@ -58,11 +71,12 @@ class AwsTarget(OnEc2):
         self._session, self._choices = session, choices
         self.region, self.endpoint_url = choices.region, choices.endpoint_url
         self.inbound_cidrs, self.time_limit = choices.inbound_cidrs, choices.max_time
+        self.has_jump_host = choices.has_jump_host
         self._skips_permissions = False
 
     @property
     def credentials(self) -> Mapping[str, str] | None:
-        """None, because other programs find the user's as boto3 does; but those of a profile with MFA are its own."""
+        """The session of a profile with MFA, or else None; `in_place_of_aws` hands over credentials of any kind."""
         return self._session.variables() or None
 
     @classmethod
@@ -113,6 +127,11 @@ class AwsTarget(OnEc2):
             f"{self._session.credentials_source}){f' at {self.endpoint_url}' if self.endpoint_url else ''}"
         )
         remark(f"{describe_network(network)}; the hosts admit {', '.join(self.inbound_cidrs)}")
+        if not self.has_jump_host and self.reach(network.subnets[0]).is_closed:
+            remark(
+                f"no subnet of {network.vpc_id} is public: none has a route to an internet gateway, so nothing reaches "
+                "a public address there; name a jump host (--nomad-aws-jump-host HOST), or choose another VPC"
+            )
         missing = permissions.missing_permissions(
             self.client,
             identity,
@@ -149,9 +168,18 @@ class AwsTarget(OnEc2):
         """Return the boto3 client of a service in the region."""
         return self._session.client(service)
 
-    def network(self) -> Network:
-        """Return the chosen or default VPC with a subnet in each zone. Raise UsageError without one."""
-        return chosen_network(self.client("ec2"), self._choices.vpc, self.region, source=self._source("aws_vpc"))
+    def network(self, *, public: bool | None = True) -> Network:
+        """Return the chosen or default VPC with a subnet in each usable zone. Raise UsageError without one.
+
+        `public` says whether the hosts have public addresses, as for `best_subnets`.
+        """
+        vpc, source = self._choices.vpc, self._source("aws_vpc")
+        return chosen_network(self.client("ec2"), vpc, self.region, source=source, public=public)
+
+    def reach(self, subnet: Subnet) -> Reach:
+        """Return where a subnet sends the traffic for the internet. Raise boto3's errors."""
+        ec2, name = self.client("ec2"), subnet.subnet_id
+        return reaches(ec2, described_subnets(ec2, "subnet-id", [name])).get(name, Reach.UNKNOWN)
 
     def image(self, example: Example) -> str:
         """Return the AMI of the settings, or else of the example. Raise UsageError if the region lacks it."""
@@ -170,7 +198,7 @@ class AwsTarget(OnEc2):
         return chosen
 
     def check_capacity(self, launches: Sequence[LaunchRequest] | None, *, progress: Progress) -> None:
-        """Report the cost of the launches, and check them against the budget, quotas and zones.
+        """Report the cost of the launches, and check them against the budget, quotas, zones and routes.
 
         Raise UsageError or PreflightError.
         """
@@ -198,6 +226,9 @@ class AwsTarget(OnEc2):
         )
         missing = quotas.lacking_vcpus(self.client, launches, region=self.region, remark=remark)
         missing += quotas.types_not_in_zones(self.client("ec2"), launches, remark=remark)
+        if not self.has_jump_host:
+            with aws_errors_as(DeployError, "the routes of the subnets could not be read"):
+                missing += unreachable_launches(self.client("ec2"), launches, is_stand_in=bool(self.endpoint_url))
         refusals = permissions.launch_refusals(self.client("ec2"), launches, remark)
         missing += self._unless_skipped(refusals, remark)
         if missing:
@@ -222,8 +253,8 @@ class AwsTarget(OnEc2):
         )
 
     def in_place_of_aws(self) -> AbstractContextManager[Mapping[str, str]]:
-        """Yield nothing: this is AWS."""
-        return nullcontext({})
+        """Yield the variables by which other programs get the region and the credentials that were checked."""
+        return handed_over(self._session, self._choices.account)
 
     def keep(self) -> None:
         """Do nothing: an account outlives every process."""
@@ -272,6 +303,7 @@ def refuse_another_account(
 
 def _choices(settings: Settings, session: AwsSession, identity: Identity) -> Choices:
     named = ("ami", "aws_vpc", "aws_budget", "aws_max_time", "aws_skip_permissions")
+    jump = {"aws_jump_host": settings.source("aws_jump_host")} if settings.aws_jump_host else {}
     return Choices(
         account=identity.account,
         region=session.region,
@@ -286,7 +318,7 @@ def _choices(settings: Settings, session: AwsSession, identity: Identity) -> Cho
         ami=settings.ami,
         budget=settings.aws_budget,
         max_time=settings.aws_max_time,
-        sources={name: settings.source(name) for name in named if settings.source(name) != "default"},
+        sources={name: settings.source(name) for name in named if settings.source(name) != "default"} | jump,
     )
 
 
@@ -296,7 +328,7 @@ def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
     try:
         with AwsTarget.open(settings, progress=progress) as target:
             needs.append(Requirement.met("AWS account", f"{target.describe()['account']} in {target.region}"))
-            subnets = _subnets(target)
+            subnets = offering(target.client("ec2"), target.network(), [_TYPE]).subnets[:1]
             launches = [
                 LaunchRequest(group, 1, _TYPE, settings.ami or "", (("standard", 50),), subnets=subnets)
                 for group in ("servers", "clients")
@@ -310,13 +342,3 @@ def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
     except TestkitError as error:
         needs.append(Requirement("AWS account", str(error)))
     return needs
-
-
-def _subnets(target: AwsTarget) -> tuple[Subnet, ...]:
-    """Return a subnet in a zone that offers the instance type, if AWS tells which do."""
-    subnets = target.network().subnets
-    try:
-        offered = find_zones(target.client("ec2"), _TYPE)
-    except AWS_ERRORS:
-        offered = set()
-    return tuple(subnet for subnet in subnets if subnet.availability_zone in offered)[:1] or subnets[:1]

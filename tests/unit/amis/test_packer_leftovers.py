@@ -1,6 +1,7 @@
 """Nothing of a build stays in an account, however it ends. Calls to moto take Packer's place."""
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -31,7 +32,8 @@ class Account(AccountTarget):
     endpoint_url = credentials = None
     is_real_account = True
     time_limit, uploads_agents, inbound_cidrs = 3600.0, False, ("192.0.2.1/32",)
-    in_place_of_aws, keep, api_failures = AwsTarget.in_place_of_aws, AwsTarget.keep, AwsTarget.api_failures
+    keep, api_failures = AwsTarget.keep, AwsTarget.api_failures
+    in_place_of_aws = staticmethod(partial(nullcontext, dict[str, str]()))
 
 
 def everything() -> list[str]:

@@ -94,6 +94,7 @@ def test_the_policy_of_release_0_1_is_enough(lab: Lab, monkeypatch: pytest.Monke
         "ec2:DescribeLaunchTemplateVersions",
         "ec2:DescribeNetworkAcls",
         "ec2:DescribeNetworkInterfaces",
+        "ec2:DescribeRouteTables",
         "iam:ListUserTags",
         "iam:ListUsers",
         "tag:GetResources",

@@ -38,6 +38,7 @@ class Kind:
 
 IMAGE = Kind(_HOSTS, "ami|image_id", r"(\w+_)?(ami|ami_id|image_id)")
 KEY_PAIR = Kind(_HOSTS, "key_name", r"(\w+_)?key_(pair_)?name")
+INSTANCE_TYPE = Kind(_HOSTS, "instance_type", r"(\w+_)?instance_type")
 OWN_KEY_PAIR = Kind("aws_key_pair", "key_name")
 VPC = Kind(r"aws_\w+", "vpc_id", "vpc_id")
 SUBNET = Kind(r"aws_\w+", "subnet_id", "subnet_id", "vpc_zone_identifier|subnets|subnet_ids")

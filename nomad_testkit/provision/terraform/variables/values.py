@@ -10,11 +10,12 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.downloads.source_images.mapping import is_mapped
-from nomad_testkit.provision.terraform.config.origins import ANY, UNKNOWN, Path
+from nomad_testkit.provision.terraform.config.origins import ANY, UNKNOWN, Path, parts
 from nomad_testkit.provision.terraform.config.roles import has_no_agent
 from nomad_testkit.provision.terraform.variables import inputs
-from nomad_testkit.targets.base import Target, find_image
-from nomad_testkit.targets.network import REGION, address_blocks
+from nomad_testkit.targets.aws.target import AwsTarget
+from nomad_testkit.targets.base import Target, find_image, offering
+from nomad_testkit.targets.network import REGION, Network, address_blocks
 
 if TYPE_CHECKING:
     from nomad_testkit.provision.terraform.config.module_tree import Module
@@ -89,7 +90,7 @@ class Values:
             "consul_cluster_name": f"consul-{unique}",
             "cluster_tag_value": f"{tag}-{run_id}",
             "ssh_key_name": key_pair_name(run_id),
-            "allowed_inbound_cidr_blocks": [*address_blocks(target.network().subnets), *target.inbound_cidrs],
+            "allowed_inbound_cidr_blocks": [*address_blocks(_network_of(target).subnets), *target.inbound_cidrs],
             "allowed_ssh_cidr_blocks": list(target.inbound_cidrs),
         }
         return {name: value for name, value in values.items() if self._takes_suggestion(name)}
@@ -164,12 +165,22 @@ class Values:
         vpcs, subnets = self._network_variables
         if not (vpcs or subnets):
             return {}
-        network, instead = target.network(), self._network_substitute(target)
+        network, instead = _network_of(target), self._network_substitute(target)
+        if self._open_network and not self.embedded:
+            network = offering(target.client("ec2"), network, self._instance_types())
         ids = [subnet.subnet_id for subnet in network.subnets]
         values = self._changed({**vpcs, **subnets}, lambda _, old: instead(old) if isinstance(old, str) else old)
         for name in self._open_network:
             values[name] = network.vpc_id if name in vpcs else ids[0] if () in subnets[name] else ids
         return values
+
+    def _instance_types(self) -> list[str]:
+        """List the instance types of the hosts, as far as literals and variables tell."""
+        found: list[Any] = []
+        for origin in (origin for use in inputs.uses(self.root, inputs.INSTANCE_TYPE) for origin in use.origins):
+            value = self.example.variables.get(origin.variable)
+            found += parts(value, origin.path) if origin.variable else [origin.literal]
+        return sorted({name for name in found if name and isinstance(name, str)})
 
     def literal_network(self, target: Target) -> dict[str, str]:
         """Return the target's VPC or subnet for each id that is written into the configuration, and only AWS has."""
@@ -277,6 +288,11 @@ def _replaced(value: Any, path: Path, choose: Callable[[Any], Any], region: str)
         keys.append(region)
     items = {key: _replaced(value.get(key), path[1:], choose, region) for key in keys}
     return value | {key: item for key, item in items.items() if item is not None}
+
+
+def _network_of(target: Target) -> Network:
+    """Return the target's network; behind a jump host, a configuration's hosts may well have no public addresses."""
+    return target.network(public=None) if isinstance(target, AwsTarget) and target.has_jump_host else target.network()
 
 
 def _has_image(target: Target, image_id: str) -> bool:
