@@ -1,14 +1,11 @@
 """CI runs a test for each claim of the security page."""
 
 import re
-import shlex
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 import reference_pages
-from suites import SUITES
+from ci_selection import selected_in_ci
 
 ROOT = Path(__file__).parents[2]
 
@@ -18,14 +15,6 @@ def claims() -> dict[str, list[str]]:
     lines = (reference_pages.TABLES / "security.md").read_text().partition("## What is masked")[0].splitlines()
     rows = [line.strip("| ").split(" | ") for line in lines if line.startswith("| ")]
     return {claim: re.findall(r"`([^`]+)`", named) for claim, named in rows if claim != "claim"}
-
-
-def collected(*arguments: str) -> set[str]:
-    """Return the tests that pytest selects, without their parameters."""
-    command = [sys.executable, "-m", "pytest", *arguments, "--collect-only", "-q", "-p", "no:cacheprovider"]
-    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert done.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED), done.stdout + done.stderr
-    return set(re.findall(r"(?m)^tests/\S+?::\w+", done.stdout))
 
 
 def test_each_claim_names_tests_that_are_there() -> None:
@@ -38,9 +27,5 @@ def test_each_claim_names_tests_that_are_there() -> None:
 
 @pytest.mark.integration
 def test_ci_runs_a_test_of_each_claim() -> None:
-    files = {test.partition("::")[0] for tests in claims().values() for test in tests}
-    in_ci = collected("-m", "not extensive", *(file for file in files if file.startswith("tests/unit/")))
-    for suite in SUITES.values():
-        if "integration" in suite.tiers and suite.name != "sessions" and any(map(suite.has, files)):
-            in_ci |= collected(*shlex.split(suite.command)[1:], *suite.options("integration"))
+    in_ci = selected_in_ci([test for tests in claims().values() for test in tests])
     assert [claim for claim, tests in claims().items() if in_ci.isdisjoint(tests)] == []
