@@ -1,3 +1,4 @@
+from aws_nights import account
 from tutorial_ci import runner
 
-__all__ = ["runner"]
+__all__ = ["account", "runner"]
