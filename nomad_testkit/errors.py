@@ -179,7 +179,7 @@ class PreflightError(TestkitError):
     def __init__(self, missing: Sequence[Requirement], *, where: str = "this machine") -> None:
         self.missing = tuple(missing)
         lines = "\n".join(f"  - {item}" for item in self.missing)
-        super().__init__(f"{where} does not meet all requirements:\n{lines}")
+        super().__init__(f"{where} is missing {len(self.missing)} of the requirements:\n{lines}")
 
 
 class CacheError(TestkitError):

@@ -12,7 +12,8 @@ REWORDED = {
     r" lacks ": " is missing ",
     r"the driver (\S+) is healthy on only ([^;]+)": r"only \2 have a healthy driver \1",
     r" sees no peers": " reports no peers",
-    r" is missing \S+ thing\(s\) that are needed": " does not meet all requirements",  # it said "lacks"
+    # With "is missing" it is as long as before: a long item is cut at a fixed place, and has a checksum of the rest.
+    r" thing\(s\) that are needed": " of the requirements",
 }
 """For each of our messages that has changed, a pattern of its earlier words, and today's. Rows are never removed."""
 

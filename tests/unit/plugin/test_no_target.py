@@ -34,7 +34,7 @@ def test_the_session_ends_at_the_first_error(pytester: pytest.Pytester, workers:
     outcomes = result.parseoutcomes()
     assert (result.ret, outcomes["errors"]) == (pytest.ExitCode.TESTS_FAILED, 1)
     assert outcomes.get("skipped", 0) <= workers // 2  # the other worker has begun a test too
-    result.stdout.fnmatch_lines(["this machine does not meet all requirements:", "  - root: *sudo", "!* stopping: *"])
+    result.stdout.fnmatch_lines(["this machine is missing 1 of the requirements:", "  - root: *sudo", "!* stopping: *"])
 
 
 def test_tests_without_the_target_still_run(pytester: pytest.Pytester) -> None:

@@ -285,7 +285,8 @@ def test_a_test_that_stops_at_an_inherited_failure_is_cut_short(
     assert (verdict.passed, verdict.cut_short, verdict.spent) == (True, ["test_a"] if stops else [], [])
 
 
-def test_an_accepted_missing_requirement_of_an_earlier_release_is_covered() -> None:
-    earlier = own("this machine lacks 1 thing(s) that are needed:\n  - go: install it")
-    assert covers(earlier, own(str(PreflightError([Requirement("go", "install it")]))))
-    assert not covers(earlier, own(str(PreflightError([Requirement("packer", "install it")]))))
+@pytest.mark.parametrize("remedy", ["install it", "install it, " * 200], ids=["short", "cut"])
+def test_an_accepted_missing_requirement_of_an_earlier_release_is_covered(remedy: str) -> None:
+    earlier = own(f"this machine lacks 1 thing(s) that are needed:\n  - go: {remedy}")
+    assert covers(earlier, own(str(PreflightError([Requirement("go", remedy)]))))
+    assert not covers(earlier, own(str(PreflightError([Requirement("packer", remedy)]))))

@@ -287,7 +287,7 @@ def test_what_ec2_would_refuse_is_told_before_anything_is_created(
     with pytest.raises(PreflightError) as caught:
         opening.check_capacity(small())
     said = str(caught.value)
-    assert said.startswith(f"account {ACCOUNT} in {REGION} does not meet all requirements:")
+    assert said.startswith(f"account {ACCOUNT} in {REGION} is missing 2 of the requirements:")
     assert f"a launch of 1 x t3.micro of {AMI} in subnet-" in said
     assert "EC2 refuses it: OptInRequired: Accept the terms first" in said
     made_for_a_run = [{"Name": "tag-key", "Values": ["nomad-testkit-run"]}]
