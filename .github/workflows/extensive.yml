@@ -41,6 +41,7 @@ jobs:
           - nightly
           - operations
           - promises
+          - rehearsal
           - report
           - reviews
           - rollout

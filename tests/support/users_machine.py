@@ -16,7 +16,7 @@ from nomad_testkit.downloads import apt_sources, base_image, source_images
 from nomad_testkit.downloads.agents.sources import get_agents
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.downloads.tool_versions import PACKER_WITH_PLUGINS
-from nomad_testkit.ec2.machines.layers import BUNDLED
+from nomad_testkit.ec2.machines.disk.layout import BUNDLED
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
 
 FILES = ROOT / "tests/rehearsal/machine"

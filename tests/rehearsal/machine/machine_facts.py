@@ -101,7 +101,8 @@ def main(verb: str) -> int:
         save("first", kept | {key: now[key] for key in of_dpkg if key in now})
         return 0
     differences = changed(expected, now)
-    for key in differences[:40]:
+    # Files last: a lost mount hides thousands, and only the first differences are printed.
+    for key in sorted(differences, key=lambda key: key.startswith("file "))[:40]:
         print(f"the machine has changed: {key}: was {expected.get(key, 'absent')}, is {now.get(key, 'absent')}")
     save("first", now)  # so that the next command is not blamed too
     return int(bool(differences))
