@@ -1,17 +1,22 @@
 """Every command and the bundled suite on a cluster that others use: each write is listed, and its state compared."""
 
 import json
+import os
 import re
 import sys
+import xml.etree.ElementTree as ET
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
+from ci_jobs import evaluated
 from eventually import eventually
 from plain_agents import Done, call, network
 from production import SHOP, Production, job_file
+from workflows import INSTALLS, commands, load
 
 from nomad_testkit.cli import main
+from nomad_testkit.modules.bundle import examples_dir
 
 READING = [
     "status",
@@ -118,6 +123,10 @@ class User:
         command = [sys.executable, "-m", "pytest", "--nomad-attach=prod", "--nomad-report=report.html", *arguments]
         return self._checked(self._network.run(*command, env=self.env, check=False), status)
 
+    def step(self, script: str, status: int = 0) -> str:
+        env = {**self.env, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+        return self._checked(self._network.run("bash", "-ec", script, env=env, check=False), status)
+
     def _checked(self, done: Done, status: int | None) -> str:
         printed = done.stdout + done.stderr
         assert status in (None, done.returncode), printed
@@ -164,8 +173,27 @@ def test_commands_only_read(production: Production, user: User) -> None:
 
 
 def test_the_bundled_suite_writes_only_its_own_jobs(production: Production, user: User) -> None:
-    printed = user.pytest("--pyargs", "nomad_testkit.suite", "-m", "connected", "-rs")
-    assert " 6 passed, 6 skipped" in printed
+    """By the steps of the bundled job for an existing cluster."""
+    (job,) = load(examples_dir() / "nightly/connected-github-actions.yml")["jobs"].values()
+    connect, check, test = (step for step in commands(job) if not INSTALLS.search(step))
+    user.env = evaluated(job["env"], lambda name: production.environment[name.partition(".")[2]])
+    user.env["NOMAD_NAMESPACE"] = "dev"  # the only one that this token may write to
+
+    user.step(connect)
+    too_small = user.step(f"{check} --within 0", status=1)
+    assert "exactly the 3 servers" in too_small
+    assert "1 node is ready, expected 12" in too_small
+    user("connect staging --servers 1 --clients 1")
+    user.step(check)
+    printed = user.step(test, status=1)
+    user("down staging")
+
+    cases = list(ET.parse("nomad-artifacts/junit.xml").iter("testcase"))
+    # These agents have only the loopback interface, and the audit is right to object.
+    assert [one.get("name") for one in cases if one.find("failure") is not None] == ["test_rule[job-address-local]"]
+    outcomes = [one.find("skipped") is None for one in cases if one.attrib["classname"].endswith("test_cluster")]
+    assert (outcomes.count(True), outcomes.count(False)) == (6, 6)
+    assert Path("nomad-artifacts/report.html").exists()
     assert "needs a cluster that nomad_testkit deployed" in printed
     assert production.writes() == {
         "POST /v1/jobs?namespace=dev",
