@@ -87,7 +87,7 @@ def test_the_main_job(topology: str, company: Company, project: Project) -> None
 
 
 def test_two_nights(company: Company, project: Project) -> None:
-    """The first zone lacks the instance types. The second night also upgrades and compares."""
+    """The first zone lacks the instance types. The second night also compares its cluster with the first."""
     company.lay_out("ef")
     shutil.copytree(default_template(), project.folder / "packer")
     what = ("--infrastructure=nomad-consul-colocated-cluster", "--template=packer", "--servers=1", "--clients=1")
