@@ -52,10 +52,10 @@ def first_day() -> str:
     return (FILES / "beginning.sh").read_text() + DAY.format(**named)
 
 
-def assert_whole_day(console: str, program: str) -> None:
+def assert_whole_day(console: str, provider_downloads: list[str]) -> None:
     assert [pattern for pattern in EXPECTED if not re.search(pattern, console)] == []
     assert console.count("making the base image") == 1
-    assert re.findall(PROVIDER, console) == [program], "expected one download, and then the cache"
+    assert re.findall(PROVIDER, console) == provider_downloads, "expected one download for each user's cache"
 
 
 @pytest.fixture
@@ -68,7 +68,7 @@ def root() -> Iterator[Path]:
 def test_in_a_container(root: Path) -> None:
     install_users_machine("bookworm", root)
     add_job(root, first_day(), user=USER)
-    assert_whole_day(passed_job(contained(root)), "OpenTofu")
+    assert_whole_day(passed_job(contained(root)), ["OpenTofu"])
 
 
 @pytest.mark.extensive
@@ -77,4 +77,5 @@ def test_on_debian_13_with_terraform(root: Path) -> None:
     install_users_machine("trixie", root, *KERNEL_PACKAGES, terraform=get_terraform(Cache(), print, "1.15.5"))
     only_v2 = 'test "$(findmnt --noheadings --types cgroup,cgroup2 --output FSTYPE)" = cgroup2\n'
     add_job(root, only_v2 + first_day(), user=USER)
-    assert_whole_day(passed_job(booted(root)), "Terraform")
+    # With Terraform in PATH, `init` already validates the configuration, and it does not run as root.
+    assert_whole_day(passed_job(booted(root)), ["Terraform", "Terraform"])
