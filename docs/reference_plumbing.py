@@ -6,7 +6,7 @@ from pkgutil import resolve_name
 
 from nomad_testkit.cluster.check import Check
 
-_OF_CLIENTS = "product token_header snapshot_path stale guard bootstrap_acls"
+_OF_CLIENTS = "product token_header snapshot_path stale guard bootstrap_acls report_writes"
 PLUMBING = {
     "Example": """
         declarations given sizing ami_variable can_reapply uses_modules knows_roles rendered

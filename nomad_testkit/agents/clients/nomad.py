@@ -105,6 +105,7 @@ class NomadClient(AgentClient, OldNomadClient):
             params = {**self._session.always, "namespace": name}
             options = {**self._options, "params": params, "job_prefix": self.job_prefix, "sharing": self.sharing}
             self._others[name] = NomadClient(self.address, self._token, **options)
+            self._others[name].report_writes(self._session.after_write)
         return self._others[name]
 
     def close(self) -> None:
@@ -297,7 +298,10 @@ class NomadClient(AgentClient, OldNomadClient):
 
     def execute(self, alloc_id: str, task: str, command: Sequence[str], *, timeout: float) -> tuple[int, str, str]:
         """Run a command in a task, and return its status, stdout and stderr. Raises TimeoutError."""
-        *_, output = self._exec(alloc_id, task, command, timeout)
+        try:
+            *_, output = self._exec(alloc_id, task, command, timeout)
+        finally:
+            self._session.after_write()  # its request is a GET
         return output.status or 0, output.stdout.decode(errors="replace"), output.stderr.decode(errors="replace")
 
     def exec_output(self, alloc_id: str, task: str, command: Sequence[str]) -> str:

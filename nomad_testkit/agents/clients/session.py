@@ -6,6 +6,7 @@ content.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, ClassVar, Protocol, TypeVar
 from urllib.parse import quote, urlsplit
@@ -27,6 +28,8 @@ SNAPSHOT_TIMEOUT = 60.0
 _ENDLESS = 24 * 3600.0
 """How long an agent that is watched may log nothing."""
 TOKEN_HEADERS = {"consul": "X-Consul-Token", "nomad": "X-Nomad-Token"}
+_QUERIES = re.compile(r"/v1/(jobs/(parse|statuses)|job/.+/plan|validate/job|search(/fuzzy)?|internal/acl/authorize)$")
+"""The requests that change nothing, although they have a body."""
 
 
 class Guard(Protocol):
@@ -69,6 +72,8 @@ class AgentSession(requests.Session):
         self.agent, self.address, self.timeout = agent, address.rstrip("/"), timeout
         self.always = dict(params or {})
         """Parameters of every request that has none of the same name."""
+        self.after_write: Callable[[], None] = lambda: None
+        """Called after each request that may have changed something, also if it got no answer."""
         self._complete, self._guard, self._owns_transport = complete, guard, transport is None
         # With trust_env, requests reads HTTP_PROXY, REQUESTS_CA_BUNDLE and ~/.netrc.
         self.trust_env = False
@@ -98,7 +103,11 @@ class AgentSession(requests.Session):
                 request.headers.pop(header, None)
         elif self._guard is not None:
             self._guard.admit(self, request)
-        return super().send(request, **options)
+        try:
+            return super().send(request, **options)
+        finally:
+            if request.method not in ("GET", "HEAD") and not _QUERIES.search(urlsplit(str(request.url)).path):
+                self.after_write()
 
     def is_elsewhere(self, request: requests.PreparedRequest) -> bool:
         """Return whether a request goes to another host or port than this session's, as after a redirect."""
@@ -193,6 +202,10 @@ class AgentClient:
         """None on a cluster that nobody else uses."""
         if token:
             self._session.headers[self.token_header] = token
+
+    def report_writes(self, listener: Callable[[], None]) -> None:
+        """Call `listener` after each request that may have changed something, also those of `raw`."""
+        self._session.after_write = listener
 
     def get(self, path: str, **params: Any) -> Any:
         """Read the JSON answer of any path, such as get("/v1/agent/metrics")."""
