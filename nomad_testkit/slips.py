@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from functools import wraps
+from functools import lru_cache, wraps
 from types import FrameType
 from typing import Any, ParamSpec, TypeVar
 
@@ -17,16 +17,27 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def is_asserting(frame: FrameType) -> bool:
-    """Return whether a frame is in an `assert` statement or in unittest's assertions; true if its source is unknown."""
+def is_asserting(frame: FrameType, *, if_unknown: bool = True) -> bool:
+    """Return whether a frame is in an `assert` statement or in unittest's assertions; `if_unknown` without a source."""
     if "__unittest" in frame.f_globals:
         return True
+    if frame.f_code.co_name == "<lambda>":  # such as the probe in `assert wait_until(...)`
+        return False
     source = "".join(linecache.getlines(frame.f_code.co_filename, frame.f_globals))
+    lines = _asserting_lines(source)
+    return if_unknown if lines is None else frame.f_lineno in lines
+
+
+@lru_cache(maxsize=32)
+def _asserting_lines(source: str) -> frozenset[int] | None:
+    """Return the numbers of the lines of all `assert` statements; None if there is no source that parses."""
+    if not source:
+        return None
     try:
         statements = [node for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Assert)]
     except SyntaxError:
-        return True
-    return not source or any(one.lineno <= frame.f_lineno <= (one.end_lineno or one.lineno) for one in statements)
+        return None
+    return frozenset(line for one in statements for line in range(one.lineno, (one.end_lineno or one.lineno) + 1))
 
 
 @dataclass(frozen=True)

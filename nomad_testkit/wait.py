@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import inspect
 import logging
 import math
@@ -11,12 +12,11 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
-from contextvars import ContextVar
 from dataclasses import dataclass, field
-from functools import wraps
-from typing import TYPE_CHECKING, Any, Generic, Literal, ParamSpec, TypeVar, overload
+from typing import Any, Generic, ParamSpec, TypeVar, overload
 
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
+from nomad_testkit.slips import is_asserting
 
 logger = logging.getLogger(__name__)
 
@@ -35,51 +35,32 @@ class Ok(Generic[T]):
     value: T
 
 
-_deciding: ContextVar[object] = ContextVar("deciding", default=None)
-"""Identifies the running call of a function that `decides`."""
+@dataclass(frozen=True, slots=True)
+class _Negative:
+    """What Pending and Broken have in common.
 
-
-def decides(function: Callable[P, T]) -> Callable[P, T]:
-    """Wrap a probe or a judge, so that a Pending or Broken is true inside the call that creates it.
-
-    There it stands for a problem that was found: ``return problem or Ok(...)`` must not turn it into a pass.
+    Either is true, so that it can stand for a problem, as in ``problem or Ok(...)``. Only as the result of
+    `Check.verdict` is it false.
     """
 
-    @wraps(function)
-    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+    _is_verdict: bool = field(default=False, init=False, compare=False, repr=False)
+
+    def __bool__(self) -> bool:
         __tracebackhide__ = True
-        token = _deciding.set(object())
-        try:
-            return function(*args, **kwargs)
-        finally:
-            _deciding.reset(token)
-
-    return call
-
-
-class _Negative:
-    """What Pending and Broken have in common. Both are false, so that asserting one fails; but see `decides`."""
-
-    __slots__ = ("_made_in",)
-    cause: Cause | tuple[Cause, ...] | None
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "_made_in", _deciding.get())
-
-    if TYPE_CHECKING:  # so that mypy reports `if problem:`
-
-        def __bool__(self) -> Literal[False]: ...
-
-    else:
-
-        def __bool__(self) -> bool:
-            made_in = getattr(self, "_made_in", None)
-            return made_in is not None and made_in is _deciding.get()
+        if getattr(self, "_is_verdict", False):
+            return False
+        if is_asserting(sys._getframe(1), if_unknown=False):
+            raise UsageError(
+                f"asserting {self!r} tests nothing, since it is always true; "
+                "write `assert isinstance(result, Ok)` or `assert problem is None`"
+            )
+        return True
 
     @property
     def causes(self) -> tuple[Cause, ...]:
         """Its causes, whether it was given none, one or several."""
-        return (self.cause,) if isinstance(self.cause, Cause) else tuple(self.cause or ())
+        cause = getattr(self, "cause", None)
+        return (cause,) if isinstance(cause, Cause) else tuple(cause or ())
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,8 +81,17 @@ class Broken(_Negative):
     """Why, as a value; the error of the wait has it."""
 
 
+def as_verdict(answer: T) -> T:
+    """Return an answer as `Check.verdict` does: a Pending or a Broken as a copy that is false."""
+    if not isinstance(answer, _Negative):
+        return answer
+    verdict = copy.copy(answer)
+    object.__setattr__(verdict, "_is_verdict", True)
+    return verdict
+
+
 def either(problem: Pending | Broken | None, otherwise: T) -> Pending | Broken | T:
-    """Return a problem if there is one. ``or`` would drop it, since it is false.
+    """Return a problem if there is one. ``or`` would drop one that `Check.verdict` has returned.
 
     >>> either(Pending("no leader"), Ok("fine"))
     Pending(seen='no leader')
@@ -338,7 +328,7 @@ def deadline_of(within: float | Deadline) -> Deadline:
 def _ask(what: str, probe: Callable[[], object]) -> Ok[Any] | Pending | Broken:
     __tracebackhide__ = True
     try:
-        value = decides(probe)()
+        value = probe()
     except JobError as error:
         if not error.is_transient:
             raise

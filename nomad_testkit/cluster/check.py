@@ -13,8 +13,9 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import MISSING, dataclass, fields, is_dataclass
+from functools import wraps
 from itertools import chain
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, ParamSpec, Protocol, TypeVar
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.answers import (
@@ -51,7 +52,7 @@ from nomad_testkit.jobs.own_jobs import OwnJobs
 from nomad_testkit.jobs.task_runs import MIN_HEALTHY_TIME
 from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.slips import is_asserting
-from nomad_testkit.wait import DEFAULT_WITHIN, Broken, Deadline, Ok, Pending, decides, is_seconds, wait_until
+from nomad_testkit.wait import DEFAULT_WITHIN, Broken, Deadline, Ok, Pending, as_verdict, is_seconds, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.jobs.job import Job
@@ -75,6 +76,7 @@ __all__ = [
 ]
 
 ObservationT = TypeVar("ObservationT")
+P = ParamSpec("P")
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +141,15 @@ class ClusterView(Protocol):
         ...
 
 
+def _false_if_negative(verdict: Callable[P, T]) -> Callable[P, T]:
+    @wraps(verdict)
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        __tracebackhide__ = True
+        return as_verdict(verdict(*args, **kwargs))
+
+    return call
+
+
 class Check(ABC, Generic[ObservationT]):
     """One expectation of a cluster. Subclasses are frozen dataclasses, whose repr appears in reports.
 
@@ -172,8 +183,8 @@ class Check(ABC, Generic[ObservationT]):
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
-        if inspect.isfunction(judge := vars(cls).get("judge")):
-            cls.judge = decides(judge)  # type: ignore[method-assign]
+        if inspect.isfunction(verdict := vars(cls).get("verdict")):
+            cls.verdict = _false_if_negative(verdict)  # type: ignore[method-assign]
 
     def __post_init__(self) -> None:
         check_arguments(self)
@@ -208,7 +219,7 @@ class Check(ABC, Generic[ObservationT]):
     def judge(self, observed: ObservationT) -> Verdict:
         """Decide from the observation alone."""
 
-    @decides
+    @_false_if_negative
     def verdict(self, cluster: ClusterView) -> Verdict | NotLookedAt:
         """Observe and judge once. The verdict is never Ok if a host is missing or does not answer.
 

@@ -46,9 +46,34 @@ def test_an_optional_check_is_still_true() -> None:
     assert chosen == [Leader()]
 
 
-def test_only_a_positive_verdict_is_true() -> None:
-    verdicts = [Ok(""), Pending("x"), Broken("x"), NotLookedAt("x"), WithOr().judge(None)]
-    assert list(map(bool, verdicts)) == [True, False, False, False, False]
+class WithOwnVerdict(WithOr):
+    def verdict(self, cluster: object) -> Any:
+        return Broken("no luck")
+
+
+def test_only_what_verdict_returns_is_false() -> None:
+    cluster = recorded("batch-complete")
+    true = [Ok(""), Pending("x"), Broken("x"), WithOr().judge(None)]
+    false = [NotLookedAt("x"), WithOr().verdict(cluster), WithOwnVerdict().verdict(cluster)]
+    truths = list(map(bool, true)), list(map(bool, false))
+    assert truths == ([True] * 4, [False] * 3)
+
+
+def test_a_verdict_does_not_change_the_constant_that_a_judge_returns(monkeypatch: pytest.MonkeyPatch) -> None:
+    constant = Pending("no luck")
+    monkeypatch.setattr(WithOr, "_look_if_possible", lambda *_: constant)
+    assert not WithOr().verdict(recorded("batch-complete"))
+    assert wait_until("its truth", lambda: bool(constant), within=0)
+
+
+def test_asserting_a_problem_fails_with_the_right_spelling() -> None:
+    with pytest.raises(UsageError, match=r"write `assert isinstance\(result, Ok\)` or `assert problem is None`"):
+        assert problem()
+    with pytest.raises(UsageError):
+        assert not Broken("no luck")
+    with pytest.raises(UsageError):
+        assert all([Ok(""), WithOr().judge(None)])
+    exec("chosen = problem or None", {"problem": problem()})  # as at a prompt, which has no source
 
 
 def test_or_does_not_drop_the_problem_of_a_judge_or_a_probe() -> None:
