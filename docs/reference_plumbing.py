@@ -13,15 +13,15 @@ PLUMBING = {
         describe from_description deployed preflight size_variables values render
     """,
     "Cluster": """
-        save names former_hosts disturbances own_hosts wanted_agents unsized_roles
+        save names former_hosts changes own_hosts wanted_agents unsized_roles
         require_faults_allowed fresh_evidence make_host resize wanted growth missing_rules describe from_description
     """,
     "Host": """
         known_agents aliases
-        survey units rename adopt_secrets connect_through_shell tunnel_to connect_consul move
+        survey units rename report_actions adopt_secrets connect_through_shell tunnel_to connect_consul move
     """,
     "Agent": "describe from_description",
-    "Job": "follow",
+    "Job": "follow history changes crashes host_name note_verb with_dispatched all_allocations note_tasks",
     "Deployment": "parse goes_on canaries awaits_promotion unhealthy_canaries",
     "Settings": "sources sensitive ami_labels changes_examples with_line in_force described is_secret",
     "cluster.clients.ConsulClient": f"{_OF_CLIENTS} writable visible_members",

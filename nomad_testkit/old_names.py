@@ -163,6 +163,12 @@ class OldAnswer:
 class OldCluster:
     """Old members of `Cluster`."""
 
+    @property
+    def disturbances(self: Any) -> Any:
+        """What this process has done to it."""
+        deprecated("Cluster.disturbances", "Cluster.changes")
+        return self.changes
+
     def obstacles(self: Any) -> Sequence[str]:
         """List the security group rules that its agents need and lack."""
         deprecated("Cluster.obstacles()", "Cluster.missing_rules()")

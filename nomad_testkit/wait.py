@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
+from contextvars import copy_context
 from dataclasses import dataclass, field
 from typing import Any, Generic, ParamSpec, TypeVar, overload
 
@@ -309,6 +310,12 @@ def in_background(work: Callable[[Deadline], T], name: str) -> Iterator[Future[T
     finally:
         over.set()
         thread.join()
+
+
+def in_this_context(function: Callable[P, T]) -> Callable[P, T]:
+    """Wrap a function for other threads, which do not inherit the caller's context variables."""
+    context = copy_context()
+    return lambda *args, **kwargs: context.copy().run(function, *args, **kwargs)
 
 
 def is_seconds(value: object) -> bool:

@@ -75,7 +75,7 @@ def explained_state(
     def group_of(client: Client) -> str:
         return host.instance.group if (host := host_of(client)) else ""
 
-    state = job_state(nomad, job.id, asked=job.groups, stale=stale, host_group=group_of, on_listed=job._changes.see)
+    state = job_state(nomad, job.id, asked=job.groups, stale=stale, host_group=group_of, on_listed=job.history.see)
     clients = {client["ID"]: client for client in state.clients}
     waiting = [alloc for alloc in state.allocations if _is_held_up(alloc, state.asked_at)]
     errors = {

@@ -309,6 +309,8 @@ class DeploymentSucceeds(JobCheck):
 
     deployment: str = field(default="", metadata=UNNAMED)
 
+    _is_about_now: ClassVar[bool] = False
+
     @property
     def wanted(self) -> str:
         which = f"deployment {self.deployment[:8]}" if self.deployment else "the current deployment"

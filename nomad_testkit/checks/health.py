@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from nomad_testkit.agents.agent import AgentName, serf_status
-from nomad_testkit.checks.per_agent import AgentView, PerAgentCheck, all_of, is_sized, relied_on, servers_of
+from nomad_testkit.checks.per_agent import (
+    AgentView,
+    PerAgentCheck,
+    all_of,
+    every_server,
+    is_sized,
+    relied_on,
+    servers_of,
+)
 from nomad_testkit.cluster.check import ClusterView, Verdict, ask_every, host_refs, is_shared, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, gone_ids
@@ -29,7 +37,7 @@ def _without_vote(answer: Mapping[str, Any]) -> frozenset[str]:
     return frozenset(server["Name"] for server in answer.get("Servers") or () if not server["Voter"])
 
 
-def _non_voters(cluster: ClusterView, agent: AgentName, names: frozenset[str]) -> frozenset[str]:
+def need_no_vote(cluster: ClusterView, agent: AgentName, names: frozenset[str]) -> frozenset[str]:
     """Return those of some servers without a vote that need none.
 
     Where faults are allowed, a server that has just come back must get its vote before the next one is stopped.
@@ -64,11 +72,14 @@ class AutopilotHealthy(PerAgentCheck[AgentView[dict[str, Any]]]):
 
     wanted = "autopilot healthy, with every server a healthy voter, in Consul and in Nomad"
 
+    def _reported_agents(self, cluster: ClusterView) -> Iterable[tuple[Host, AgentName]]:
+        return every_server(cluster, self.agents)
+
     def observe_one(self, cluster: ClusterView, agent: AgentName) -> AgentView[dict[str, Any]]:
         """Ask every server (GET /v1/operator/autopilot/health, which is alike in both agents)."""
         answers = ask_every(servers_of(cluster, agent), lambda host: host.api(agent).autopilot_health())
         names = frozenset(name for answer in answers for name in _without_vote(answer.value))
-        return AgentView(agent, answers, non_voters=_non_voters(cluster, agent, names))
+        return AgentView(agent, answers, non_voters=need_no_vote(cluster, agent, names))
 
     def judge_one(self, view: AgentView[dict[str, Any]]) -> Verdict:
         wrong = merged(view.answers, lambda answer: _unhealthy(view.agent, len(view.answers), answer, view.non_voters))
@@ -175,6 +186,9 @@ class NoFailedMembers(PerAgentCheck[AgentView[dict[str, str]]]):
 
     besides: frozenset[str] = field(default=frozenset(), repr=False, kw_only=True)
     """Members that do not count, such as those that were no hosts of the cluster before an operation."""
+
+    def _reported_agents(self, cluster: ClusterView) -> Iterable[tuple[Host, AgentName]]:
+        return [*((host, "consul") for host in relied_on(cluster)), *every_server(cluster, ["nomad"])]
 
     def observe_one(self, cluster: ClusterView, agent: AgentName) -> AgentView[dict[str, str]]:
         """Ask every server for its members (GET /v1/agent/members)."""

@@ -94,7 +94,7 @@ def abilities_before(cluster: Cluster, host: Host) -> set[str]:
 
 def had_agent_token(cluster: Cluster, host: Host) -> bool:
     """Return whether a Consul agent had an accepted token at the first call. Raises AgentApiError and HostError."""
-    known = cluster.disturbances.had_agent_token
+    known = cluster.changes.had_agent_token
     if host.instance_id not in known:
         known[host.instance_id] = cluster.has("consul") and _has_acls(host) and agent_token.is_accepted(host)
     return known[host.instance_id]

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.per_agent import is_sized
 from nomad_testkit.cluster.check import (
     UNNAMED,
@@ -88,6 +89,9 @@ class NodesReady(Check[NodesView]):
     def wanted(self) -> str:
         count = "the" if self.count is None else self.count
         return f"{count} Nomad clients ready, eligible and of one version, asked on every server"
+
+    def _reported_agents(self, cluster: ClusterView) -> Iterable[tuple[Host, AgentName]]:
+        return [(host, "nomad") for host in cluster.nomad_clients]
 
     def observe(self, cluster: ClusterView) -> NodesView:
         """Ask every server for its own list of nodes (GET /v1/nodes?stale)."""

@@ -123,6 +123,11 @@ class PerAgentCheck(Check[tuple[ViewT, ...]], Generic[ViewT]):
         return all_of([self.judge(seen), verdict]) if seen else verdict
 
 
+def every_server(cluster: ClusterView, agents: Sequence[AgentName]) -> list[tuple[Host, AgentName]]:
+    """List each server of some agents with its host."""
+    return [(host, agent) for agent in agents for host in servers_of(cluster, agent)]
+
+
 def in_agents(agents: Sequence[AgentName]) -> str:
     """Name agents at the end of a sentence.
 

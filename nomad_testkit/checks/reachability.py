@@ -10,14 +10,14 @@ from typing import Any, ClassVar
 from nomad_testkit.checks.own_instances import Objection, unless
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.checks.registration import ServiceInstance, unresolved
+from nomad_testkit.checks.service_check import ServiceCheck
 from nomad_testkit.checks.services import ServiceHealthy
 from nomad_testkit.cluster.calls import NO_RESPONSE, callers, connect
-from nomad_testkit.cluster.check import Check, ClusterView, HostRef, Verdict, ask_every, jobs_with_service
+from nomad_testkit.cluster.check import ClusterView, HostRef, Verdict, ask_every
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import NeedsAccess
-from nomad_testkit.jobs.job import Job
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.wait import Ok, Pending, either
 from nomad_testkit.words import limited
@@ -41,7 +41,7 @@ class Call:
 
 
 @dataclass(frozen=True)
-class ServiceReachable(Check[tuple[Call, ...]]):
+class ServiceReachable(ServiceCheck[tuple[Call, ...]]):
     """Every instance of a service accepts a TCP connection from another host, at its registered address and port.
 
     The caller is another client, or a server if there is only one client. If a security group or network ACL drops
@@ -57,9 +57,6 @@ class ServiceReachable(Check[tuple[Call, ...]]):
     @property
     def wanted(self) -> str:
         return f"every instance of service {self.service} accepts a connection from another host"
-
-    def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
-        return jobs_with_service(cluster, self.service)
 
     def observe(self, cluster: ClusterView) -> tuple[Call, ...]:
         """Ask the servers for the instances, and connect to each from one other host."""

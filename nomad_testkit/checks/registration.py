@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from itertools import product
 
-from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.checks.nodes import CLIENTS
 from nomad_testkit.checks.nodes import NodesReady as NodesReady  # earlier releases defined it here
 from nomad_testkit.checks.own_instances import Objection, OwnInstances, unless
 from nomad_testkit.checks.per_agent import is_sized
+from nomad_testkit.checks.service_check import ServiceCheck
+from nomad_testkit.checks.service_health import LatestOutputs
 from nomad_testkit.checks.service_health import ServiceInstance as ServiceInstance
-from nomad_testkit.checks.service_health import service_instances
 from nomad_testkit.cluster.check import (
     UNNAMED,
     Answer,
-    Check,
     ClusterView,
     HostRef,
     Verdict,
     ask_every,
     host_refs,
     is_shared,
-    jobs_with_service,
     merged,
 )
 from nomad_testkit.cluster.host import Host
@@ -54,16 +54,17 @@ class ServiceView:
 
 def observe_service(cluster: ClusterView, service: str, nodes: Sequence[Host] | None) -> ServiceView:
     """Ask every Consul server for its own view of a service (GET /v1/health/service/:service?stale)."""
-    answers = ask_every(cluster.consul_servers, lambda host: service_instances(host.consul.health(service, stale=True)))
+    latest = LatestOutputs(cluster)
+    answers = ask_every(cluster.consul_servers, lambda host: latest.instances(host.consul.health(service, stale=True)))
     return ServiceView(None if nodes is None else host_refs(nodes), answers)
 
 
 def _observe_nomads(cluster: ClusterView, service: str, nodes: Sequence[Host]) -> ServiceView:
     """Observe one of Nomad's own services, under the names that it has on these hosts."""
-    hosts, shared = HostIndex(nodes), is_shared(cluster)
+    hosts, shared, latest = HostIndex(nodes), is_shared(cluster), LatestOutputs(cluster)
 
     def instances(server: Host, names: Sequence[str]) -> tuple[ServiceInstance, ...]:
-        found = (one for name in names for one in service_instances(server.consul.health(name, stale=True)))
+        found = (one for name in names for one in latest.instances(server.consul.health(name, stale=True)))
         # Another Nomad may use the same Consul.
         return tuple(one for one in found if not shared or hosts.find(one.listed))
 
@@ -117,7 +118,7 @@ def _on_wrong_nodes(wanted: Sequence[HostRef], instances: Sequence[ServiceInstan
 
 
 @dataclass(frozen=True)
-class Registered(Check[ServiceView]):
+class Registered(ServiceCheck[ServiceView]):
     """A service has `count` instances in Consul, all checks passing, according to every Consul server.
 
     The agents' own services, ``consul``, ``nomad`` and ``nomad-client``, also have to be on exactly the right hosts, so
@@ -144,14 +145,23 @@ class Registered(Check[ServiceView]):
         return f"service {self.service} in Consul, passing, {where}, asked on every Consul server"
 
     def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
-        return () if self.count == 0 else jobs_with_service(cluster, self.service)
+        return () if self.count == 0 else super()._watched_jobs(cluster)
+
+    def _reported_agents(self, cluster: ClusterView) -> Iterable[tuple[Host, AgentName]]:
+        hosts = {
+            "consul": cluster.consul_servers,
+            "nomad": cluster.nomad_servers,
+            "nomad-client": cluster.nomad_clients,
+        }
+        return product(hosts.get(self.service, ()), ["consul"] if self.service == "consul" else AGENTS)
 
     def observe(self, cluster: ClusterView) -> ServiceView:
         """Ask every Consul server (GET /v1/health/service/:service)."""
+        if self.service == "consul":
+            return observe_service(cluster, self.service, cluster.consul_servers)
         if self.service not in _NOMAD_SERVICES:
             own = OwnInstances.of(cluster, self.service)
-            view = observe_service(cluster, self.service, cluster.consul_servers if self.service == "consul" else None)
-            return view.narrowed(own, self.count)
+            return observe_service(cluster, self.service, None).narrowed(own, self.count)
         nodes = cluster.nomad_servers if self.service == "nomad" else cluster.nomad_clients
         view = _observe_nomads(cluster, self.service, nodes)
         if not nodes and self.count is None and not is_sized(cluster, "nomad_clients"):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from functools import partial
+from typing import Any, ClassVar
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.capacity import first_few
@@ -18,12 +18,12 @@ from nomad_testkit.cluster.check import (
     Check,
     ClusterView,
     NotLookedAt,
-    Settling,
     Verdict,
     ask_every,
     merged,
     seen_in,
 )
+from nomad_testkit.cluster.freshness import Freshness, Settling
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
@@ -31,7 +31,7 @@ from nomad_testkit.jobs.demands import unavailable
 from nomad_testkit.jobs.deployments import why_failed, why_it_waits
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.versions import expected_version, why_behind
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, either
 
 __all__ = ["AllocationsRunning", "BatchCompleted", "JobState", "JobView", "Spread"]
 
@@ -315,6 +315,9 @@ class JobCheck(Check[JobView]):
     job: Job
     autoscaled: bool = field(default=False, kw_only=True)
 
+    _is_about_now: ClassVar[bool] = True
+    """Whether it says that tasks run now. No later action or fault can undo a deployment or a completion."""
+
     def observe(self, cluster: ClusterView) -> JobView:
         """Ask every Nomad server (GET /v1/job/:id with evaluations, deployments and allocations)."""
         return observe_job(cluster, self.job, autoscaled=self.autoscaled)
@@ -323,13 +326,26 @@ class JobCheck(Check[JobView]):
         return (self.job,)
 
     def _look(self, cluster: ClusterView) -> Verdict | NotLookedAt:
-        asked_at, changes = time.monotonic(), self.job._changes
+        freshness = Freshness(cluster, [self.job])
         verdict = super()._look(cluster)
-        running = [one for one in changes.listed or () if one["ClientStatus"] == "running"]
-        waits = [changes.seconds_to_settle(one, asked_at) for one in running if changes.predates_change(one)]
-        if isinstance(verdict, Ok) and any(waits):
-            return Settling(f"{self.job.id} has no results yet from after the last change", seconds=max(waits))
+        if isinstance(verdict, Ok) and self._is_about_now:
+            return either(_why_no_evidence(self.job, freshness), verdict)
         return verdict
+
+
+def _why_no_evidence(job: Job, freshness: Freshness) -> Pending | None:
+    """Object to the servers' word that a job's allocations run, if it may be from before a fault or an action."""
+    groups = {group["Name"]: group for group in job.spec["TaskGroups"]}
+    listed = job.history.listed or ()
+    seconds = 0.0
+    for allocation in (one for one in listed if (one["DesiredStatus"], one["ClientStatus"]) == ("run", "running")):
+        unnoticed = freshness.outages.objection("nomad", partial(freshness.host_of_allocation, allocation))
+        if unnoticed is not None:
+            return unnoticed
+        seconds = max(seconds, freshness.seconds_left_of(job, allocation, groups.get(allocation["TaskGroup"], {})))
+    if seconds:
+        return Settling(f"{job.id} has no results yet from after the last change", seconds=seconds)
+    return None
 
 
 @dataclass(frozen=True)
@@ -428,6 +444,8 @@ class BatchCompleted(JobCheck):
     """
 
     output: str = ""
+
+    _is_about_now: ClassVar[bool] = False
 
     @property
     def wanted(self) -> str:

@@ -3,21 +3,29 @@
 from __future__ import annotations
 
 import re
+import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.clients.session import in_path
-from nomad_testkit.cluster.matching import Listed
-from nomad_testkit.errors import AgentApiError
+from nomad_testkit.agents.time_spans import seconds
+from nomad_testkit.checks.per_agent import own_hosts
+from nomad_testkit.cluster.matching import HostIndex, Listed
+from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
 
 if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.consul import ConsulClient
     from nomad_testkit.agents.clients.nomad import NomadClient
+    from nomad_testkit.cluster.check import ClusterView
 
 Json = Mapping[str, Any]
+AgentChecks = Callable[[], Mapping[str, Json]]
+"""Returns the checks that a node's own Consul agent runs, by their ids."""
 
+_MOST_AGENTS = 5
+"""How many one look asks for the output of their checks."""
 _OUTPUT = 300
 """Characters of a check's output to show; an HTTP check's contains the whole body."""
 _ALLOCATION = re.compile(r"_nomad-task-([0-9a-f-]{36})")
@@ -63,6 +71,13 @@ class ServiceInstance:
     """The id of the allocation that it belongs to, if any."""
     checks: tuple[CheckResult, ...] = field(default=(), compare=False)
     """The service's own checks."""
+    period: float = field(default=0.0, compare=False)
+    """The seconds in which Consul runs each of these once, with its time-out."""
+
+    @property
+    def is_in_consul(self) -> bool:
+        """Whether Consul lists it; Nomad's own registrations have no address of their node."""
+        return bool(self.node_address)
 
     @property
     def listed(self) -> Listed:
@@ -70,11 +85,13 @@ class ServiceInstance:
         return Listed(self.node, self.node_address, self.node_id)
 
     @classmethod
-    def parse(cls, entry: Json, agent: Callable[[], ConsulClient | None] = lambda: None) -> ServiceInstance:
+    def parse(cls, entry: Json, agent: AgentChecks = dict) -> ServiceInstance:
         """Read one entry of GET /v1/health/service/:service.
 
-        `agent` returns the Consul agent of its node: the servers learn what a check said only every five minutes.
+        While a check keeps its status, the servers learn its output only every five minutes. So `agent` is asked.
         """
+        if any(one["Status"] != "passing" and not one.get("ServiceID") for one in entry["Checks"]):
+            agent = dict  # its node has failed, so it would not respond
         service, node = entry["Service"], entry["Node"]
         results = [CheckResult(one["Name"], one["Status"], _output(one, agent)) for one in entry["Checks"]]
         own = [result for result, one in zip(results, entry["Checks"], strict=True) if one.get("ServiceID")]
@@ -90,6 +107,7 @@ class ServiceInstance:
             service=service.get("Service", ""),
             allocation=allocation[1] if allocation else "",
             checks=tuple(own),
+            period=max((_period(one) for one in entry["Checks"] if one.get("ServiceID")), default=0.0),
         )
 
     @classmethod
@@ -115,16 +133,46 @@ def _failing(results: Sequence[CheckResult]) -> tuple[str, ...]:
     return tuple(str(result) for result in results if not result.passes)
 
 
-def _output(check: Json, agent: Callable[[], ConsulClient | None]) -> str:
-    """Return the output of a check in Consul's catalog, or else the one that its own agent knows."""
-    with suppress(AgentApiError, LookupError):
-        if check["Status"] != "passing" and not check.get("Output") and (own := agent()):
-            return str(own.get("/v1/agent/checks")[check["CheckID"]]["Output"])
+def _period(check: Json) -> float:
+    return sum(seconds(check[key]) for key in ("Interval", "Timeout") if check.get(key))
+
+
+def _output(check: Json, agent: AgentChecks) -> str:
+    """Return the latest output of a failing check, which its own agent knows; else the one in Consul's catalog."""
+    if check["Status"] != "passing" and check.get("ServiceID"):
+        latest = agent().get(check.get("CheckID", ""))
+        if latest and latest["Status"] != "passing" and latest["Output"]:
+            return str(latest["Output"])
     return str(check.get("Output") or "")
 
 
+class LatestOutputs:
+    """Asks the Consul agents of failing instances for their checks, each agent once. Thread-safe."""
+
+    def __init__(self, cluster: ClusterView) -> None:
+        self._cluster, self._lock = cluster, threading.Lock()
+        self._checks: dict[str, Mapping[str, Json]] = {}
+
+    def instances(self, answer: Sequence[Json]) -> tuple[ServiceInstance, ...]:
+        """Do as `service_instances`, with the latest output of each failing check."""
+        return tuple(ServiceInstance.parse(entry, partial(self._checks_on, entry["Node"])) for entry in answer)
+
+    def _checks_on(self, node: Json) -> Mapping[str, Json]:
+        with self._lock:
+            if node["Node"] not in self._checks and len(self._checks) < _MOST_AGENTS:
+                self._checks[node["Node"]] = self._ask(Listed.of(node))
+            return self._checks.get(node["Node"], {})
+
+    def _ask(self, node: Listed) -> Mapping[str, Json]:
+        host = HostIndex(self._cluster.hosts).host(node)
+        with suppress(AgentApiError, HostError, NeedsAccess):
+            if host is not None and host in own_hosts(self._cluster):
+                return dict(host.consul.get("/v1/agent/checks"))
+        return {}
+
+
 def service_instances(answer: Sequence[Json]) -> tuple[ServiceInstance, ...]:
-    """Read the answer of GET /v1/health/service/:service."""
+    """Read the answer of GET /v1/health/service/:service, where the output of failing checks does not matter."""
     return tuple(ServiceInstance.parse(entry) for entry in answer)
 
 

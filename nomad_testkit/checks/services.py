@@ -17,6 +17,7 @@ from nomad_testkit.checks.registration import (
     observe_service,
     unresolved,
 )
+from nomad_testkit.checks.service_check import ServiceCheck
 from nomad_testkit.checks.service_health import ServiceInstance, nomad_registrations, service_instances
 from nomad_testkit.cluster.check import (
     Answer,
@@ -25,12 +26,10 @@ from nomad_testkit.cluster.check import (
     Verdict,
     ask_every,
     is_shared,
-    jobs_with_service,
     merged,
 )
 from nomad_testkit.cluster.host import CONSUL_DNS_PORT, Host
 from nomad_testkit.errors import AgentApiError, NeedsAccess
-from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Broken, Ok, Pending, either
 
 if TYPE_CHECKING:
@@ -153,7 +152,7 @@ def _objection(own: OwnInstances, view: DnsView) -> Objection:
 
 
 @dataclass(frozen=True)
-class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
+class ServiceResolves(ServiceCheck[tuple[Answer[DnsView], ...]]):
     """SERVICE.service.consul resolves on every Consul server to the passing instances and nothing else.
 
     Addresses are asked over UDP, as programs do, and may be some of the instances'; ports (SRV) over TCP, and
@@ -169,9 +168,6 @@ class ServiceResolves(Check[tuple[Answer[DnsView], ...]]):
     @property
     def wanted(self) -> str:
         return f"{self.service}.service.consul resolves to the passing instances on every Consul server"
-
-    def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
-        return jobs_with_service(cluster, self.service)
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[DnsView], ...]:
         """Ask every Consul server's DNS port for A and SRV records, and its HTTP API for the instances."""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
-from nomad_testkit.agents.agent import AGENTS, serf_status
+from nomad_testkit.agents.agent import AGENTS, AgentName, serf_status
 from nomad_testkit.checks.per_agent import relied_on
 from nomad_testkit.checks.raft import RaftView, observe_raft, out_of_date
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, host_refs, merged
@@ -58,6 +59,9 @@ class ConsulAgents(Check[ConsulAgentsView]):
         "a Consul server on exactly the Consul servers and a Consul client on every other host, asked on every Consul "
         "server"
     )
+
+    def _reported_agents(self, cluster: ClusterView) -> Iterable[tuple[Host, AgentName]]:
+        return [(host, "consul") for host in relied_on(cluster)]
 
     def observe(self, cluster: ClusterView) -> ConsulAgentsView:
         """Ask every Consul server for the members and their tag `role` (GET /v1/agent/members)."""

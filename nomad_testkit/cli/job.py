@@ -332,8 +332,8 @@ def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
     if submitted.spec["Type"] in _FINITE:  # it is complete, which is all that the proof asks
         return
     stored = cluster.job(submitted.id, namespace=submitted.namespace)  # with the servers' defaults and sidecars
-    stored._crashes.rely()  # a system job may have had no deployment to wait for
-    require_no_crash([stored._crashes])
+    stored.crashes.rely()  # a system job may have had no deployment to wait for
+    require_no_crash([stored.crashes])
     proof = Proof(cluster, stored, settle=0)
     prove(cluster, [proof], deadline.remaining())
     outcome = proof.conclusion()

@@ -10,6 +10,7 @@ from typing import Generic, TypeVar
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess, TestkitError
 from nomad_testkit.old_names import OldAnswer, renamed_arguments
+from nomad_testkit.wait import in_this_context
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -118,7 +119,7 @@ def ask_every(hosts: Sequence[Host], question: Callable[[Host], T]) -> tuple[Ans
             return error
 
     with ThreadPoolExecutor(min(_THREADS, len(hosts)), thread_name_prefix="nomad-testkit-check") as pool:
-        answers = list(pool.map(ask, hosts))
+        answers = list(pool.map(in_this_context(ask), hosts))
     errors = {host: answer for host, answer in zip(hosts, answers, strict=True) if not isinstance(answer, Answer)}
     if inaccessible := [error for error in errors.values() if isinstance(error, NeedsAccess)]:
         raise inaccessible[0]

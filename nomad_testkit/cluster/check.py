@@ -10,10 +10,11 @@ import sys
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import MISSING, dataclass, fields, is_dataclass
-from functools import wraps
+from functools import partial, wraps
 from itertools import chain
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, Literal, ParamSpec, Protocol, TypeVar
 
@@ -31,6 +32,7 @@ from nomad_testkit.cluster.answers import (
     merged,
 )
 from nomad_testkit.cluster.check_arguments import check_arguments, is_bundled
+from nomad_testkit.cluster.freshness import FOLLOW_SECONDS, Outages, Settling, Unnoticed, asking
 from nomad_testkit.cluster.groups import named, names_alone, with_names
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.needs import unmet
@@ -52,7 +54,18 @@ from nomad_testkit.jobs.own_jobs import OwnJobs
 from nomad_testkit.jobs.task_runs import MIN_HEALTHY_TIME
 from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.slips import is_asserting
-from nomad_testkit.wait import DEFAULT_WITHIN, Broken, Deadline, Ok, Pending, as_verdict, is_seconds, wait_until
+from nomad_testkit.wait import (
+    DEFAULT_WITHIN,
+    Broken,
+    Deadline,
+    Ok,
+    Pending,
+    as_verdict,
+    either,
+    in_this_context,
+    is_seconds,
+    wait_until,
+)
 
 if TYPE_CHECKING:
     from nomad_testkit.jobs.job import Job
@@ -65,6 +78,7 @@ __all__ = [
     "ClusterView",
     "HostRef",
     "NotLookedAt",
+    "Settling",
     "T",
     "T_co",
     "Unanswered",
@@ -94,14 +108,6 @@ class NotLookedAt:
     def why(self) -> str:
         """The reason, as reports show it."""
         return f"needs {self.needs}"
-
-
-@dataclass(frozen=True, slots=True)
-class Settling(Pending):
-    """All looks right, but the results may be from before a job's last change."""
-
-    seconds: float = 0.0
-    """How long it takes until they cannot be."""
 
 
 Verdict = Ok[str] | Pending | Broken
@@ -181,6 +187,10 @@ class Check(ABC, Generic[ObservationT]):
         """List the jobs that a pass says are running, so that their tasks have to outlive `min_healthy_time`."""
         return ()
 
+    def _reported_agents(self, cluster: ClusterView) -> Iterable[tuple[Host, AgentName]]:
+        """List the agents that a pass says are well, if that is only what the servers report of them."""
+        return ()
+
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
         if inspect.isfunction(verdict := vars(cls).get("verdict")):
@@ -227,7 +237,10 @@ class Check(ABC, Generic[ObservationT]):
         is false; if `judge` gives it no cause, the check itself is its cause.
         """
         missing = () if self.survives_lost_hosts else tuple(getattr(cluster, "missing_hosts", ()))
-        verdict = self._look_if_possible(cluster)
+        with asking():
+            verdict = self._look_if_possible(cluster)
+            if isinstance(verdict, Ok):
+                verdict = either(self._unnoticed_fault(cluster), verdict)
         if missing and isinstance(verdict, Ok | Pending):
             seen = list(missing)
             if isinstance(verdict, Pending):
@@ -237,8 +250,15 @@ class Check(ABC, Generic[ObservationT]):
             return dataclasses.replace(verdict, cause=_causes(self, verdict))
         if isinstance(verdict, Ok):
             for job in self._watched_jobs(cluster):
-                job._crashes.rely()
+                job.crashes.rely()
         return verdict
+
+    def _unnoticed_fault(self, cluster: ClusterView) -> Pending | None:
+        outages = Outages(cluster)
+        for host, agent in self._reported_agents(cluster) if outages.lasting else ():
+            if (objection := outages.objection(agent, partial(str, host.instance_id))) is not None:
+                return objection
+        return None
 
     def _look_if_possible(self, cluster: ClusterView) -> Verdict | NotLookedAt:
         try:
@@ -264,12 +284,6 @@ def own_jobs_of(cluster: ClusterView) -> OwnJobs:
     """Return the test's jobs; a user's own view of a cluster knows none."""
     own = getattr(cluster, "_own_jobs", None)
     return own if isinstance(own, OwnJobs) else OwnJobs()
-
-
-def jobs_with_service(cluster: ClusterView, service: str) -> Sequence[Job]:
-    """List the test's jobs that a check of a service is about."""
-    own = own_jobs_of(cluster)
-    return [*own.owners(service), *own.followed(service)]
 
 
 def _shown_argument(field: dataclasses.Field[Any], value: object) -> str:
@@ -322,13 +336,16 @@ def require(
     *checks: Check[Any],
     within: float | Deadline = DEFAULT_WITHIN,
     on_pending: Callable[[str], None] | None = None,
+    fresh: bool = True,
 ) -> None:
     """Wait until all checks hold at the same time; `within` is in seconds.
 
     `on_pending` gets each change of what was seen. After a fault or an operation, the agents that it touched have to
     respond first: until then the servers may still report the state from before. After a check of a job or of its
     service has passed, the job's tasks are watched for crashes until they are as old as their `min_healthy_time`, or
-    10 s. That does not count against `within`, nor does the wait for results from after a job's last change.
+    10 s. That does not count against `within`, nor does the wait for results from after the test's last action.
+    What the servers still report of an agent that a fault has cut off is no evidence. With ``fresh=False`` the checks
+    judge the servers' present view instead.
 
     Raises CheckFailed at the deadline, or as soon as one check can no longer hold. The message says for each failed
     check what was wanted, what was seen on which host, and after how many seconds and tries. Checks that cannot be made
@@ -337,12 +354,13 @@ def require(
     >>> require(cluster, RaftPeers(3), Registered("nomad-client", 3), within=60)  # doctest: +SKIP
     """
     __tracebackhide__ = True  # pytest then shows the test's own line
-    _refuse_arguments(checks, within)
+    _refuse_arguments(checks, within, fresh)
     own_jobs_of(cluster).postponed.stop_caught()
     deadline = within if isinstance(within, Deadline) else Deadline.after(within)
-    rounds = _Rounds(cluster, checks, deadline)
+    rounds = _Rounds(cluster, checks, deadline, fresh=fresh)
     try:
-        rounds.wait(on_pending)
+        with asking(fresh=fresh):
+            rounds.wait(on_pending)
     except (WaitTimeout, BrokenError):
         rounds.forget_jobs()
     else:
@@ -359,7 +377,7 @@ def require(
 class _Rounds:
     """One call of `require`: it asks the checks round after round, and keeps the latest verdict of each."""
 
-    def __init__(self, cluster: ClusterView, checks: Sequence[Check[Any]], deadline: Deadline) -> None:
+    def __init__(self, cluster: ClusterView, checks: Sequence[Check[Any]], deadline: Deadline, *, fresh: bool) -> None:
         self._cluster = cluster
         self._checks = checks
         self._deadline = deadline
@@ -369,9 +387,11 @@ class _Rounds:
         self._began_monotonic = time.monotonic()
         self._names = getattr(cluster, "names", {})
         self._tries = 0
+        self._patience: Deadline | None = None
+        """For all waits for evidence, from the first one on."""
         self._preconditions: Sequence[Check[Any]] = ()
         """The checks that the agents which a fault or an operation has touched respond."""
-        if any(check.needs_fresh_evidence for check in checks):
+        if fresh and any(check.needs_fresh_evidence for check in checks):
             self._preconditions = getattr(cluster, "fresh_evidence", tuple)()
         # The preconditions begin as failing, so that the first round asks nothing else.
         self._failing: dict[Check[Any], Pending | Broken] = dict.fromkeys(self._preconditions, Pending("not asked yet"))
@@ -390,18 +410,45 @@ class _Rounds:
         return bool(self._failing)
 
     def wait(self, on_pending: Callable[[str], None] | None) -> None:
-        """Ask until all checks pass; after the deadline only if they just have to settle. Raises as `wait_until`."""
-        try:
-            wait_until("the checks", self.probe, deadline=self._deadline, on_pending=on_pending)
-        except WaitTimeout:
-            seconds = [verdict.seconds for verdict in self._failing.values() if isinstance(verdict, Settling)]
-            if len(seconds) < len(self._failing):
-                raise
-            wait_until("the checks", self.probe, within=max(seconds), on_pending=on_pending)
+        """Ask until all checks pass. Raises as `wait_until`."""
+
+        def until_evidence_is_missing() -> Ok[None] | Pending | Broken:
+            answer = self.probe()
+            return Ok(None) if self._lacks_only_evidence() else answer
+
+        while True:
+            wait_until("the checks", until_evidence_is_missing, deadline=self._deadline, on_pending=on_pending)
+            if self._failing:
+                self._await_evidence(on_pending)
+            if not self._failing:
+                return
+
+    def _lacks_only_evidence(self) -> bool:
+        if self._patience is not None and self._patience.passed:
+            return False
+        return bool(self._failing) and all(isinstance(one, Settling | Unnoticed) for one in self._failing.values())
+
+    def _await_evidence(self, on_pending: Callable[[str], None] | None) -> None:
+        """Ask until the checks pass or fail by evidence, even after the deadline. Raises BrokenError."""
+        missing = [verdict for verdict in self._failing.values() if isinstance(verdict, Settling | Unnoticed)]
+        if self._patience is None:
+            # The seconds can grow, as when Nomad has yet to carry out a verb, or a batch job ends.
+            self._patience = Deadline.after(2 * max(verdict.seconds for verdict in missing) + 2 * FOLLOW_SECONDS)
+        began = self._deadline.clock()
+
+        def until_evidence() -> Ok[None] | Pending | Broken:
+            answer = self.probe()
+            return answer if isinstance(answer, Broken) or self._lacks_only_evidence() else Ok(None)
+
+        with suppress(WaitTimeout):
+            wait_until("the checks", until_evidence, deadline=self._patience, on_pending=on_pending)
+        # The time that servers take to notice a fault is part of the recovery, which `within` limits.
+        if not any(isinstance(verdict, Unnoticed) for verdict in missing):
+            self._deadline = Deadline(self._deadline.at + self._deadline.clock() - began, self._deadline.clock)
 
     def watch_jobs(self, on_pending: Callable[[str], None] | None) -> None:
         """Fail the checks whose jobs crash. One look also passes a task that is about to."""
-        watches = {check: [job._crashes for job in check._watched_jobs(self._cluster)] for check in self._passing}
+        watches = {check: [job.crashes for job in check._watched_jobs(self._cluster)] for check in self._passing}
 
         def report(seen: str) -> None:
             emit(WaitEvent(run_of(self._cluster), seen, MIN_HEALTHY_TIME))
@@ -418,8 +465,8 @@ class _Rounds:
         """Stop watching the jobs of failed checks: a test that expects the failure has had it."""
         for check in self._failing:
             for job in check._watched_jobs(self._cluster):
-                job._crashes.forget()
-                job._changes.is_failure_known = True
+                job.crashes.forget()
+                job.history.is_failure_news = False
 
     def probe(self) -> Ok[None] | Pending | Broken:
         """Ask the failing checks again. Once none of them fails, all checks have to pass in the same round."""
@@ -507,11 +554,13 @@ def verdicts(cluster: ClusterView, checks: Sequence[Check[Any]]) -> list[Verdict
     hosts = max(1, len(getattr(cluster, "hosts", ())))
     threads = min(_THREADS, len(checks), max(1, _HOSTS_AT_ONCE // hosts))
     with ThreadPoolExecutor(threads, thread_name_prefix="nomad-testkit-require") as pool:
-        return list(pool.map(lambda check: check.verdict(cluster), checks))
+        return list(pool.map(in_this_context(lambda check: check.verdict(cluster)), checks))
 
 
-def _refuse_arguments(checks: Sequence[object], within: object) -> None:
+def _refuse_arguments(checks: Sequence[object], within: object, fresh: object) -> None:
     __tracebackhide__ = True
+    if not isinstance(fresh, bool):
+        raise UsageError(f"require(fresh={fresh!r}): expected True or False")
     if not checks:
         raise CheckFailed("require() was given no check, so nothing would have been verified; name at least one")
     for item in checks:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from nomad_testkit.agents.agent import Agent, AgentName
-from nomad_testkit.cluster.disturbances import Disturbances
+from nomad_testkit.changes.log import ChangeLog
 from nomad_testkit.cluster.groups import group_names, largest_sizes
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.lost_quorum import LostQuorum
@@ -80,7 +80,7 @@ class Cluster(OldCluster):
     other_groups: Sequence[str] = field(default=(), repr=False)
     """The groups of a Terraform configuration that are not part of the cluster, such as a bastion."""
 
-    disturbances: Disturbances = field(default_factory=Disturbances, init=False, repr=False, compare=False)
+    changes: ChangeLog = field(default_factory=ChangeLog, init=False, repr=False, compare=False)
     _own_jobs: OwnJobs = field(default_factory=OwnJobs, init=False, repr=False, compare=False)
     _ssh_ports: dict[str, int] = field(default_factory=dict, init=False, repr=False, compare=False)
 
@@ -92,6 +92,7 @@ class Cluster(OldCluster):
         self._name([host.instance for host in self.hosts])
         for host in self.hosts:
             host.rename(self.names[host.instance_id])
+            host.report_actions(self.changes.note_action)
 
     def __repr__(self) -> str:
         counts = ", ".join(f"{count} {group}" for group, count in self.sizes.items())
@@ -118,7 +119,7 @@ class Cluster(OldCluster):
         """
         if self.is_connected:
             cast("ConnectedSource", self.target).writes.require_faults_allowed()
-        self.disturbances.before_change()
+        self.changes.before_change()
 
     @property
     def own_hosts(self) -> Sequence[Host]:
@@ -202,22 +203,25 @@ class Cluster(OldCluster):
     def _servers(self, agent: AgentName) -> Sequence[Host]:
         return self.consul_servers if agent == "consul" else self.nomad_servers
 
-    def require(self, *checks: Check[Any], within: float | Deadline = 60.0) -> None:
+    def require(self, *checks: Check[Any], within: float | Deadline = 60.0, fresh: bool = True) -> None:
         """Wait until every check holds, all at the same time; `within` is in seconds. Raises CheckFailed.
 
-        After a check of a job or of its service has passed, the job's tasks are watched for crashes until they are as
-        old as their `min_healthy_time`, or 10 s. That does not count against `within`.
+        A check of a job or of a service needs results from after the test's last action. Once it has passed, the job's
+        tasks are watched for crashes until they are as old as their `min_healthy_time`, or 10 s. Neither wait counts
+        against `within`. What the servers still report of an agent that a fault has cut off is no evidence.
+
+        With ``fresh=False`` the checks judge the servers' present view, as during a fault too short to be noticed.
         """
         from nomad_testkit.cluster.check import require
 
         __tracebackhide__ = True  # pytest then shows the test's own line
-        require(self, *checks, within=within)
+        require(self, *checks, within=within, fresh=fresh)
 
     def fresh_evidence(self) -> Sequence[Check[Any]]:
         """Return what has to pass before the servers' view can be trusted; nothing unless hosts were disturbed."""
         from nomad_testkit.cluster.responses import AgentsRespond
 
-        return [AgentsRespond()] if self.disturbances.pending() else []
+        return [AgentsRespond()] if self.changes.pending() else []
 
     def refresh(self) -> None:
         """Update `hosts` to the instances that run now: an auto scaling group may have replaced some."""
@@ -260,6 +264,7 @@ class Cluster(OldCluster):
             access=self.target.access(instance),
         )
         host.rename(self.names.get(instance.instance_id, ""))
+        host.report_actions(self.changes.note_action)
         return host
 
     def _login(self, image_id: str) -> str:
@@ -386,6 +391,7 @@ class Cluster(OldCluster):
         with submission as made, self._own_jobs.running(made):
             self._adopt(made, server)
             made._postponed = self._own_jobs.postponed
+            made.note_verb(index=0, is_submission=True)
             try:
                 yield made
             except BaseException:
@@ -408,18 +414,18 @@ class Cluster(OldCluster):
             raise UsageError(f"the namespace {nomad.namespace} has no job {job_id!r}{meant}")
         found = Job(nomad, spec, may_crash=may_crash)
         self._adopt(found, server)
-        found._on_change = self._own_jobs.note_change
+        self._own_jobs.note_found(found)
         return found
 
     def _adopt(self, job: Job, server: Host) -> None:
         """Let a job use the cluster. It keeps its server until that may be gone: finding the leader takes requests."""
-        disturbed = self.disturbances.from_now_on()
+        disturbed = self.changes.from_now_on()
         job.follow(
             lambda: server.nomad if server in self.nomad_servers and not disturbed() else self.nomad,
             gone=self._gone,
             leaderless=self._lost_quorum.persists,
         )
-        job._join(lambda node: host_of(self, node), self.names, disturbed)
+        job._join(lambda node: host_of(self, node), self.names, disturbed, self.changes, self._own_jobs.is_in_test)
 
     @cached_property
     def _lost_quorum(self) -> LostQuorum:

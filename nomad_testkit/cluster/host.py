@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from nomad_testkit.agents.access import AccessPath
 from nomad_testkit.agents.agent import AGENTS, RPC_PORTS, Agent, AgentName
 from nomad_testkit.agents.inventory import Inventory, with_port
+from nomad_testkit.changes.log import not_acting
 from nomad_testkit.errors import CommandFailed, HostError
 from nomad_testkit.files.scripts import parse_properties
 from nomad_testkit.old_names import OldHost
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
     from nomad_testkit.agents.clients.consul import ConsulClient
     from nomad_testkit.agents.clients.nomad import NomadClient
     from nomad_testkit.cluster.secrets import RunSecrets
+
+ClientT = TypeVar("ClientT", bound="NomadClient | ConsulClient")
 
 CONSUL_DNS_PORT = 8600
 _UNIT_PROPERTIES = "ActiveState,SubState,Result,ExecMainStatus,NRestarts,ActiveEnterTimestampMonotonic"
@@ -91,6 +94,7 @@ class Host(OldHost):
         self._access = access or AccessPath(self.ssh, api, agents, is_local=bool(login and login.warden_pid))
         self._inventory: Inventory = getattr(self._access, "inventory", None) or Inventory()
         self.rename("")
+        self._after_action: Callable[[], None] = lambda: None
         self._lock = threading.Lock()
         self._nomad: NomadClient | None = None
         self._consul: ConsulClient | None = None
@@ -192,12 +196,20 @@ class Host(OldHost):
         self.name = name
         self.ssh.name = str(self)
 
+    def report_actions(self, listener: Callable[[], None]) -> None:
+        """Call `listener` after `run` and `put`, and after each write to one of its agents."""
+        self._after_action = listener
+
+    def _reporting(self, client: ClientT) -> ClientT:
+        client.report_writes(lambda: self._after_action())  # the listener may be set later
+        return client
+
     @property
     def nomad(self) -> NomadClient:
         """The API of this host's Nomad agent."""
         with self._lock:
             if self._nomad is None:
-                self._nomad = self._access.nomad(self.address)
+                self._nomad = self._reporting(self._access.nomad(self.address))
             return self._nomad
 
     @property
@@ -205,7 +217,7 @@ class Host(OldHost):
         """The API of this host's Consul agent."""
         with self._lock:
             if self._consul is None:
-                self._consul = self._access.consul(self.address)
+                self._consul = self._reporting(self._access.consul(self.address))
             return self._consul
 
     def api(self, agent: AgentName) -> NomadClient | ConsulClient:
@@ -218,7 +230,7 @@ class Host(OldHost):
 
     def api_with(self, agent: AgentName, token: str | None) -> NomadClient | ConsulClient:
         """Create a client of an agent with another ACL token, or none, through SSH; the caller closes it."""
-        return self._access.with_token(agent, token)
+        return self._reporting(self._access.with_token(agent, token))
 
     def adopt_secrets(self) -> None:
         """Use the tokens and certificates that have been added to the run's secrets."""
@@ -228,7 +240,7 @@ class Host(OldHost):
 
     def connect_through_shell(self, agent: AgentName) -> NomadClient | ConsulClient:
         """Create another client of an agent, which connects from the host itself; the caller closes it."""
-        return self._access.through_shell(agent)
+        return self._reporting(self._access.through_shell(agent))
 
     def tunnel_to(self, agent: AgentName) -> Callable[[], socket.socket]:
         """Return a function that connects to an agent's API from the host itself, and raises OSError."""
@@ -236,7 +248,7 @@ class Host(OldHost):
 
     def connect_consul(self, *, timeout: float) -> ConsulClient:
         """Create another client of this host's Consul agent, with a time-out in seconds; the caller closes it."""
-        return self._access.consul(self.address, timeout=timeout)
+        return self._reporting(self._access.consul(self.address, timeout=timeout))
 
     @property
     def testinfra(self) -> testinfra.host.Host:
@@ -273,15 +285,19 @@ class Host(OldHost):
                 raise
             command, stdout, stderr = map(hide_known, (error.command, error.stdout, error.stderr))
             raise CommandFailed(error.host, command, error.status, stdout, stderr) from None
+        finally:
+            self._after_action()
 
     def put(self, source: bytes | str | Path, remote: str, *, mode: int = 0o644, sudo: bool = False) -> None:
         """Write bytes, a text or a local file to a path on the host; with `sudo`, as root. Raises HostError."""
         self.ssh.put(source, remote, mode=mode, sudo=sudo)
+        self._after_action()
 
     def read(self, remote: str, *, sudo: bool = False) -> str:
         """Read a text file on the host. Raises CommandFailed if it does not exist."""
         return self.ssh.read(remote, sudo=sudo)
 
+    @not_acting()
     def journal(self, unit: str, lines: int = 50) -> str:
         """Return the last lines of the journal of a unit or an agent, with secrets masked. Raises HostError."""
         command = f"journalctl -u {shlex.join(self.units(unit))} --no-pager -o cat -n {int(lines)}"
@@ -291,6 +307,7 @@ class Host(OldHost):
         """Return the state of a unit or an agent; one that does not exist is ``inactive``. Raises HostError."""
         return self.unit_states(unit)[0]
 
+    @not_acting()
     def unit_states(self, *units: str) -> tuple[UnitState, ...]:
         """Return several units' states, with a single command. Raises HostError."""
         named = shlex.join(self.units(*units))
@@ -342,6 +359,7 @@ def properties_of_units(host: Host, units: Iterable[str], *names: str, sudo: boo
     return [parse_properties(paragraph) for paragraph in paragraphs]
 
 
+@not_acting()
 def _show(host: Host, units: Iterable[str], names: Iterable[str], *, sudo: bool) -> str:
     return host.run(f"systemctl show -p {','.join(names)} -- {shlex.join(units)}", sudo=sudo).stdout
 

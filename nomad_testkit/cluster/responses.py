@@ -6,7 +6,7 @@ Nomad's servers list a dead client as ready until it misses a heartbeat, and for
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -45,6 +45,15 @@ def response_of(cluster: Any, nodes: Mapping[str, Row], host: Host) -> Ok[None] 
         if why := _silence(cluster, nodes, host, agent):
             return _explained(host, agent, why)
     return Ok(None)
+
+
+def responds(cluster: Any, host: Host, agents: Collection[AgentName]) -> bool:
+    """Return whether those of some agents that a host should run do run, and reach their servers."""
+    try:
+        nodes = nodes_of(cluster) if "nomad" in agents else {}
+    except AgentApiError:
+        return False
+    return not any(_silence(cluster, nodes, host, agent) for agent in agents_on(cluster, host) if agent in agents)
 
 
 def _silence(cluster: Any, nodes: Mapping[str, Row], host: Host, agent: AgentName) -> str:
@@ -106,7 +115,7 @@ class AgentsRespond(Check[tuple[Answer[Ok[None] | Pending | Broken], ...]]):
 
     def observe(self, cluster: Any) -> tuple[Answer[Ok[None] | Pending | Broken], ...]:
         """Ask the agents. Once all have responded, they are not asked again."""
-        pending = cluster.disturbances.pending()
+        pending = cluster.changes.pending()
         touched = [host for host in cluster.hosts if host.instance_id in pending]
         answers: tuple[Answer[Ok[None] | Pending | Broken], ...] = ()
         if touched:
@@ -117,7 +126,7 @@ class AgentsRespond(Check[tuple[Answer[Ok[None] | Pending | Broken], ...]]):
             asked = dict.fromkeys([*touched, *_doubted(cluster, touched, nodes)])
             answers = ask_every(list(asked), partial(response_of, cluster, nodes))
         if all(isinstance(answer.value, Ok) for answer in answers):
-            cluster.disturbances.settle(pending)
+            cluster.changes.settle(pending)
         return answers
 
     def judge(self, observed: tuple[Answer[Ok[None] | Pending | Broken], ...]) -> Verdict:
@@ -135,5 +144,5 @@ def _doubted(cluster: Any, touched: Sequence[Host], nodes: Mapping[str, Row]) ->
     """List the clients that may have lost their servers without anyone noticing."""
     if not any(host in cluster.nomad_servers for host in touched):
         return []
-    ready = {name for name, node in nodes.items() if node["Status"] == "ready"} - cluster.disturbances.reported
+    ready = {name for name, node in nodes.items() if node["Status"] == "ready"} - cluster.changes.reported
     return [host for host in cluster.nomad_clients if host.instance_id in ready]

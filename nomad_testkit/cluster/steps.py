@@ -28,7 +28,7 @@ def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iter
     >>> with step(cluster, f"replace {server}", server):  # doctest: +SKIP
     ...     ...
     """
-    cluster.disturbances.before_change()
+    cluster.changes.before_change()
     # A server's journal, which has its elections, is lost with the server.
     note_hosts(cluster, leaders=not drain and any(map([*cluster.consul_servers, *cluster.nomad_servers].count, hosts)))
     logger.info("step: %s", what)
@@ -39,7 +39,7 @@ def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iter
             yield
             event = replace(event, failed=False)
         finally:
-            cluster.disturbances.touch(hosts)
+            cluster.changes.touch(hosts)
             emit(replace(event, ended=time.time()))
             note_hosts(cluster)
 

@@ -43,7 +43,7 @@ def add_config(
     paths = ", ".join(sorted({path for _, path in own.values()}))
     repairs.plan(f"remove {paths} from {', '.join(own)}", remove_config, cluster, hosts, files=own)
     at_once(hosts, add)
-    cluster.disturbances.touch(hosts)
+    cluster.changes.touch(hosts)
 
 
 @undoes("remove agent configuration", UndoOrder.HOST)

@@ -14,10 +14,11 @@ from nomad_testkit.checks.units import STEADY_SECONDS
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host, UnitState, unit_properties
 from nomad_testkit.errors import FaultError, UsageError, WaitTimeout, did_you_mean
+from nomad_testkit.faults import impact
 from nomad_testkit.faults.arguments import boolean
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
 from nomad_testkit.faults.repairs import Repairs, UndoOrder, describe_failure, undoes
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, in_this_context, wait_until
 
 WITHIN = 60.0
 """Seconds for a unit to reach the expected state."""
@@ -32,6 +33,8 @@ def agent_fault(
     hosts: Sequence[Host],
     what: str,
     make: Callable[[Host, str, Repairs], None],
+    *,
+    respawn: bool = False,
 ) -> Fault:
     """Make the fault that calls `make` with an agent's unit on several hosts at the same time. Raises UsageError."""
     if agent not in AGENTS:
@@ -50,6 +53,10 @@ def agent_fault(
             if why:
                 raise FaultError(f"{host}: {why}; only a running agent can be stopped, killed or frozen")
         at_once(chosen, lambda host: make(host, units[host], repairs))
+        if respawn:
+            impact.note_restart(cluster, chosen, repairs, (agent,))
+        else:
+            impact.note_down(cluster, chosen, repairs, (agent,))
 
     return Fault(f"{what} {agent} on {listed(chosen)}", run)
 
@@ -57,7 +64,7 @@ def agent_fault(
 def at_once(hosts: Sequence[Host], do: Callable[[Host], None]) -> None:
     """Call a function for several hosts at the same time, and raise the first error once all have ended."""
     with ThreadPoolExecutor(len(hosts), thread_name_prefix="nomad-testkit-fault") as pool:
-        done = [pool.submit(do, host) for host in hosts]
+        done = [pool.submit(in_this_context(do), host) for host in hosts]
     failed = [error for future in done if (error := future.exception()) is not None]
     for other in failed[1:]:
         failed[0].add_note(f"and {describe_failure(other) if isinstance(other, Exception) else type(other).__name__}")
@@ -90,7 +97,7 @@ def kill(cluster: Cluster, agent: AgentName, hosts: Sequence[Host], *, respawn: 
         if not respawn:
             await_unit(host, unit, ("failed", "inactive"))
 
-    return agent_fault(cluster, agent, hosts, "kill", make)
+    return agent_fault(cluster, agent, hosts, "kill", make, respawn=respawn)
 
 
 def freeze(cluster: Cluster, agent: AgentName, hosts: Sequence[Host]) -> Fault:

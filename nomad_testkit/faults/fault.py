@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
+from nomad_testkit.changes.log import not_acting
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, TestkitError, UsageError, did_you_mean
@@ -54,7 +55,8 @@ class Fault:
         logger.info("fault: %s", self.what)
         self._step.enter_context(under_way(StepEvent(self.run_id, self.what, time.time(), time.time(), fault=True)))
         try:
-            self._make(self.repairs)
+            with not_acting():  # it notes the hosts that it affects
+                self._make(self.repairs)
         except BaseException as error:
             with self._step:
                 raise_left(self.repairs.run(), error)

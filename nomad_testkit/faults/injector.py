@@ -6,8 +6,8 @@ import sys
 from collections.abc import Iterable
 
 from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import UsageError
 from nomad_testkit.faults import agents, clock, disk, instances, network, traffic

@@ -13,6 +13,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import sshd_answers
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG
 from nomad_testkit.errors import CommandFailed, HostError, Lacking
+from nomad_testkit.faults import impact
 from nomad_testkit.faults.agents import at_once
 from nomad_testkit.faults.arguments import boolean, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
@@ -61,6 +62,7 @@ def reboot(cluster: Cluster, hosts: Sequence[Host], *, by_shell: bool = False) -
             raise
         for host in chosen:
             _await_down(host, boots[host])
+        impact.note_restart(cluster, chosen, repairs)
 
     return Fault(f"reboot {listed(chosen)}", make)
 
@@ -87,6 +89,10 @@ def stop(cluster: Cluster, hosts: Sequence[Host], *, replaced: bool) -> Fault:
             repairs.plan(f"start {listed(chosen)}", _start, cluster, chosen)
         _ec2(cluster).stop_instances(InstanceIds=_ids(chosen))
         _await_states(cluster, chosen, "stopped", *(("shutting-down", "terminated") if replaced else ()))
+        if replaced:
+            impact.note_loss(cluster, chosen)
+        else:
+            impact.note_down(cluster, chosen, repairs)
 
     return Fault(f"stop {listed(chosen)}", make)
 
@@ -101,6 +107,7 @@ def terminate(cluster: Cluster, hosts: Sequence[Host], *, power_cut: bool) -> Fa
         how: dict[str, Any] = {"SkipOsShutdown": True} if power_cut else {}
         _ec2(cluster).terminate_instances(InstanceIds=_ids(chosen), **how)
         _await_states(cluster, chosen, "terminated")
+        impact.note_loss(cluster, chosen)
 
     return Fault(f"{'cut the power of' if power_cut else 'terminate'} {listed(chosen)}", make)
 
@@ -113,6 +120,7 @@ def interrupt_spot(cluster: Cluster, hosts: Sequence[Host], *, notice: float) ->
     def make(repairs: Repairs) -> None:
         _plan_replacement(cluster, chosen, repairs)
         as_target(cluster.target).interrupt_spot(_ids(chosen), notice=notice)
+        impact.note_loss(cluster, chosen, after=notice)
         ended = partial(_await_states, cluster, chosen, "terminated")
         repairs.add(f"wait for the end of {listed(chosen)}", ended)
 

@@ -11,12 +11,14 @@ from __future__ import annotations
 
 import ipaddress
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, UsageError
+from nomad_testkit.faults import impact
 from nomad_testkit.faults.agents import at_once
 from nomad_testkit.faults.arguments import boolean, integer, number
 from nomad_testkit.faults.fault import Fault, checked_hosts, listed
@@ -38,7 +40,8 @@ def partition(cluster: Cluster, side: Sequence[Host], other: Sequence[Host], *, 
     if not one_way:
         rules |= {host: _from(other, "drop") for host in side}
     arrow = "no longer reaches" if one_way else "is cut off from"
-    return filtered(cluster, rules, f"partition: {listed(side)} {arrow} {listed(other)}")
+    what = f"partition: {listed(side)} {arrow} {listed(other)}"
+    return filtered(cluster, rules, what, partial(impact.note_partition, cluster, side, other))
 
 
 def block_port(cluster: Cluster, port: int, hosts: Sequence[Host]) -> Fault:
@@ -50,7 +53,8 @@ def block_port(cluster: Cluster, port: int, hosts: Sequence[Host]) -> Fault:
             f"port {port} is the SSH port of {listed(closed)}, without which the fault could not be undone"
         )
     rule = f'iifname != "lo" meta l4proto {{ tcp, udp }} th dport {port} drop'
-    return filtered(cluster, dict.fromkeys(chosen, rule), f"block port {port} on {listed(chosen)}")
+    note = partial(impact.note_blocked_port, cluster, chosen, port)
+    return filtered(cluster, dict.fromkeys(chosen, rule), f"block port {port} on {listed(chosen)}", note)
 
 
 def lose(cluster: Cluster, share: float, hosts: Sequence[Host]) -> Fault:
@@ -58,7 +62,8 @@ def lose(cluster: Cluster, share: float, hosts: Sequence[Host]) -> Fault:
     chosen = checked_hosts(cluster, hosts)
     lost = round(number("share of packets to lose", share, least=0.001, most=1) * 1000)
     rules = {host: _from(others(cluster, host), f"numgen random mod 1000 < {lost} drop") for host in chosen}
-    return filtered(cluster, rules, f"lose {share:.1%} of what {listed(chosen)} gets from the cluster")
+    note = partial(impact.note_partition, cluster, chosen, cluster.hosts) if lost == 1000 else None
+    return filtered(cluster, rules, f"lose {share:.1%} of what {listed(chosen)} gets from the cluster", note)
 
 
 def throttle(cluster: Cluster, kilobytes: int, hosts: Sequence[Host]) -> Fault:
@@ -71,8 +76,13 @@ def throttle(cluster: Cluster, kilobytes: int, hosts: Sequence[Host]) -> Fault:
     return filtered(cluster, rules, f"throttle what {listed(chosen)} gets from the cluster to {kilobytes} kB/s")
 
 
-def filtered(cluster: Cluster, rules: Mapping[Host, str], what: str) -> Fault:
-    """Make the fault that adds a table with a rule for arriving packets to each host."""
+def filtered(
+    cluster: Cluster, rules: Mapping[Host, str], what: str, note_impact: Callable[[Repairs], None] | None = None
+) -> Fault:
+    """Make the fault that adds a table with a rule for arriving packets to each host.
+
+    Without `note_impact`, it affects what runs on these hosts, but cuts off no agent.
+    """
 
     def make(repairs: Repairs) -> None:
         table = _TABLE + secrets.token_hex(4)
@@ -87,6 +97,10 @@ def filtered(cluster: Cluster, rules: Mapping[Host, str], what: str) -> Fault:
             host.run(f"nft -f - <<'EOF'\ntable inet {table} {{\n{chain}}}\nEOF", sudo=True)
 
         at_once(list(rules), close)
+        if note_impact is None:
+            cluster.changes.note_action_on(rules)
+        else:
+            note_impact(repairs)
 
     return Fault(what, make)
 

@@ -126,7 +126,7 @@ def _undo(cluster: Cluster, entry: Entry) -> str:
     if (undo := UNDO.get(entry.kind)) is None:
         return f"this version of nomad_testkit does not know {entry.kind!r}; use the version that made the fault"
     try:
-        cluster.disturbances.touch(hosts := _hosts(cluster, entry.facts.get("hosts", ())))
+        cluster.changes.touch(hosts := _hosts(cluster, entry.facts.get("hosts", ())))
         undo(cluster, hosts, **dict(entry.facts.get("undo", {})))
     except Exception as error:
         return describe_failure(error)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any
 
+from nomad_testkit.changes.log import not_acting
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, TestkitError
@@ -86,6 +88,10 @@ class Repairs:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         self.finish(error)
 
+    def is_done(self) -> bool:
+        """Return whether no step is left."""
+        return not self._left
+
     def finish(self, error: BaseException | None) -> None:
         """Run every step at the end of a block, which has raised `error`. Raises FaultError and KeyboardInterrupt."""
         if isinstance(error, KeyboardInterrupt) and self._left:
@@ -132,10 +138,10 @@ class Repairs:
         This process runs `instead` if given, which may know more than the recorded facts. Raises FaultError or
         TestkitError if the folder cannot be written.
         """
-        cluster.disturbances.before_change()
+        cluster.changes.before_change()
         journal = FaultJournal.of(cluster)
         key = journal.record(undo.name, what, [host.instance_id for host in hosts], facts)
-        end = cluster.disturbances.fault() if self._of_fault else lambda: None
+        end = cluster.changes.fault() if self._of_fault else lambda: None
 
         def run() -> None:
             try:
@@ -144,7 +150,7 @@ class Repairs:
                 else:
                     instead()
             finally:
-                cluster.disturbances.touch(hosts)
+                cluster.changes.touch(hosts)
                 end()
             journal.undone(key)
 
@@ -162,7 +168,8 @@ class Repairs:
         while self._left:
             what, run = self._left.pop()
             try:
-                run()
+                with not_acting() if self._of_fault else nullcontext():  # each step notes its own hosts
+                    run()
             except Exception as error:  # the other steps run all the same
                 failed.insert(0, (what, run))
                 why.append(f"{what}: {describe_failure(error)}")

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Protocol
 
+from nomad_testkit.changes.log import not_acting
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -255,6 +256,7 @@ class Workload:
     def __str__(self) -> str:
         return "; ".join(map(str, self.registers))
 
+    @not_acting()  # nothing but this workload reads its registers
     def _write(self, register: Register) -> None:
         try:
             while not self._stop.is_set():

@@ -190,6 +190,8 @@ class Allocation(dict[str, Any]):
             why = f"it answered {response.status}: {body[:200]}"
         except (OSError, http.client.HTTPException) as cause:
             why = str(cause) or type(cause).__name__
+        finally:
+            self._job.changes.note_action()  # even a GET may change what a task does
         error = job_error(self._job, f"fetch {path} from port {chosen.label} of {self}", why, allocation=self.id)
         error.is_transient = True
         raise error
@@ -204,7 +206,7 @@ class Allocation(dict[str, Any]):
         with self._explaining(what, task):
             self._job.nomad.put(f"/v1/client/allocation/{self.id}/signal", {"Task": task, "Signal": name})
         self._await(what, lambda now: (now["TaskStates"].get(task) or {}) != before)
-        self._job._note_touch(self.id)
+        self._job.note_verb()
 
     def restart(self, *, task: str | None = None) -> None:
         """Restart one task in place, or all that run. It waits until they have exited, but not for their start."""
@@ -214,7 +216,7 @@ class Allocation(dict[str, Any]):
         with self._explaining("restart", task):
             self._job.nomad.restart_allocation(self.id, task, stops_within=self._seconds_to_stop())
         self._await("restart", lambda now: not before & _starts(now["TaskStates"], task))
-        self._job._note_touch(self.id)
+        self._job.note_verb()
 
     def stop(self) -> None:
         """Stop it, so that Nomad places another one, except in a sysbatch job. It waits for neither."""
@@ -225,7 +227,7 @@ class Allocation(dict[str, Any]):
         if self._job.spec.get("Type") == "system":  # Nomad only stops it, and would leave its client empty
             with self._explaining("replace"):
                 self._job.nomad.evaluate_job(self._job.id)
-        self._job._note_change()
+        self._job.note_verb()
 
     def _await(self, verb: str, has_effect: Callable[[Json], bool]) -> None:
         """Wait until the servers know of a change, so that no check judges the state from before it."""

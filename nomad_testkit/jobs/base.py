@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.changes.log import ChangeLog
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.jobs.change_log import ChangeLog
+from nomad_testkit.jobs.history import JobHistory
 from nomad_testkit.jobs.services import allocation_variables, group_services, interpolated, services_of
 from nomad_testkit.old_names import OldJob
 from nomad_testkit.wait import Deadline
@@ -41,7 +43,9 @@ class BaseJob(OldJob):
         self._version = int(spec["Version"]) if spec.get("JobModifyIndex") else None
         self._host_names: Mapping[str, str] = {}
         """The names of the cluster's hosts, such as ``clients-0``, by instance id."""
-        self._changes = ChangeLog()
+        self.history = JobHistory()
+        self.changes = ChangeLog()
+        """The log of its cluster, once it has one."""
         self._next_launch = Deadline.after(0)
         self.nomad = nomad
 
@@ -133,16 +137,12 @@ class BaseJob(OldJob):
         region = str(self.nomad.job(self.id).get("Region")) if live else ""
         return [(alloc["TaskGroup"], allocation_variables(alloc, nodes[alloc["NodeID"]], region)) for alloc in live]
 
-    def _note_change(self) -> None:
-        """Note that the test has changed which allocations should run."""
-        self._changes.note_change()
+    def note_verb(self, *, index: float = math.inf, is_submission: bool = False) -> None:
+        """Note that the test has changed which tasks should run. Allocations from the Raft `index` on are newer."""
+        self.changes.note_verb(self, index=index, is_submission=is_submission)
+        self.history.listed = None
 
-    def _note_touch(self, allocation_id: str) -> None:
-        """Note that the test has restarted or signalled an allocation's tasks."""
-        self._changes.note_touch(allocation_id)
-        self._note_change()
-
-    def _host_name(self, allocation: Mapping[str, Any]) -> str:
+    def host_name(self, allocation: Mapping[str, Any]) -> str:
         """Name an allocation's client for a message; most nodes are named after their instance."""
         node = str(allocation["NodeName"])
         return self._host_names.get(node, node)
@@ -157,6 +157,11 @@ class BaseJob(OldJob):
         `Cluster.job` returns the `Job` for the ``ID`` of each.
         """
         return [job for job in self._family() if job["ID"] != self.id]
+
+    def all_allocations(self, *, stale: bool = False) -> list[Json]:
+        """List its allocations or, if it only starts other jobs, those of its children. Raises AgentApiError."""
+        ids = [child["ID"] for child in self.children()] if self.launches else [self.id]
+        return [one for job_id in ids for one in self.nomad.job_allocations(job_id, stale=stale)]
 
     def _family(self) -> list[Json]:
         """List the job, if Nomad has it, and its children."""

@@ -10,19 +10,41 @@ import math
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 from nomad_testkit.errors import AgentApiError, Cause, CheckFailed, WaitTimeout, stable
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.recovery import Recovery
 from nomad_testkit.jobs.task_events import last_event
 from nomad_testkit.jobs.task_output import read_output
-from nomad_testkit.jobs.task_runs import SECOND, Json, Task, TaskKey, TaskRun, YoungRun, is_batch, tasks_of
+from nomad_testkit.jobs.task_runs import SECOND, Json, Task, TaskRun, YoungRun, is_batch, tasks_of
+from nomad_testkit.jobs.watched_runs import WatchedRuns
 from nomad_testkit.results.values import value_of
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, either, wait_until
 
 _REMEDY = "If the test expects crashes, submit the job with may_crash=True."
 PATIENCE = 60.0
 """Seconds for which Nomad may fail to respond, as during an election, or a task to start or to recover."""
+
+
+@dataclass(frozen=True)
+class _TestInControl:
+    """The test's own code has run since the last look, and may have caused a crash."""
+
+
+@dataclass(frozen=True)
+class _Waiting:
+    """A wait has looked at the job already."""
+
+    spec: Json
+    """The job as Nomad has it."""
+
+
+@dataclass(frozen=True)
+class _CrashSaved:
+    """The next wait has to report a crash, although Nomad may no longer show it."""
+
+    crash: Broken
 
 
 class CrashWatch:
@@ -36,41 +58,33 @@ class CrashWatch:
         self._job = job
         self.may_crash = may_crash
         """True if the test expects crashes, False if it allows none, and None if a task may recover from them."""
-        self._recoveries: dict[tuple[str, ...], Recovery] = {}
-        """The tasks that have crashed, by their slots."""
         self.is_disturbed: Callable[[], bool] = bool
         """Returns whether a fault or an operation has touched the cluster since the job was submitted."""
-        self._created: float | None = None
-        """When the test submitted the job; then the end of its `with` block waits for all that is left."""
-        self._is_new = False
-        """Whether all earlier runs of the current version count too, since no wait has looked at them yet."""
-        self._relied_at: float | None = None
-        """When the test saw the job run; None once each task's run is known."""
-        self._young: dict[TaskKey, YoungRun] = {}
-        self._unstarted: set[TaskKey] = set()
-        self._last_starts: dict[TaskKey, int] | None = None
-        """While some tasks have not started: when each task last started. Every later run counts."""
-        self._spec: Json | None = None
-        """The job as Nomad has it, during a wait."""
-        self._unreported: Broken | None = None
-        """A crash that the next wait has to report, although Nomad may no longer show it."""
+        self.block_began: float | None = None
+        """When the `with` block began whose end waits for all that is left; None for a job that was only found."""
+        self._state: _TestInControl | _Waiting | _CrashSaved = _TestInControl()
+        self._runs = WatchedRuns(self._as_young)
+        self._recoveries: dict[tuple[str, ...], Recovery] = {}
+        """The tasks that have crashed, by their slots."""
 
     def note_submission(self) -> None:
         """Note that the test is about to submit the job, for the duration of a `with` block."""
-        self._created, self._is_new = time.monotonic(), True
+        self.block_began = time.monotonic()
+        self.note_change()
 
     def note_dispatch(self, parent: CrashWatch) -> None:
         """Note that the test has started the job as a child of another, whose `with` block then covers it."""
-        self._created, self._is_new = parent._created, True
+        self.block_began = parent.block_began
+        self.note_change()
 
     def note_update(self) -> None:
         """Note that the test has submitted another version."""
         self.forget()
-        self._is_new = True
+        self.note_change()
 
     def note_change(self) -> None:
         """Note that the test has started tasks without an update. The tasks that stay are watched as before."""
-        self._is_new = True
+        self._runs.has_new_tasks = True
 
     def save_crash(self) -> None:
         """Keep a crash that has happened so far for the next wait: stopping or scaling the job would hide it."""
@@ -79,38 +93,40 @@ class CrashWatch:
             if self._recoveries:
                 seen = watch([self], 0).get(self, seen)
             if isinstance(seen, Broken):
-                self._unreported = seen
+                self._state = _CrashSaved(seen)
         self.end_wait()
 
     def rely(self) -> None:
         """Note that the test has seen the job run, so that the next wait watches its tasks."""
-        self._relied_at = time.monotonic()
+        self._runs.rely(time.monotonic())
 
     def forget(self) -> None:
         """Watch nothing more: the test has been told that the job fails."""
-        self._relied_at = self._last_starts = self._unreported = None
-        self._young, self._unstarted, self._recoveries = {}, set(), {}
+        self._runs.clear()
+        self._state, self._recoveries = _TestInControl(), {}
 
     def end_wait(self) -> None:
         """Note that the test is in control again."""
-        self._spec = None
+        if isinstance(self._state, _Waiting):
+            self._state = _TestInControl()
 
     def look(self, longest: float) -> Ok[None] | Pending | Broken:
         """Look once whether each run has outlived its `min_healthy_time`, or else `longest` seconds.
 
         Raises AgentApiError.
         """
-        if (crash := self._unreported) is not None:
+        state = self._state
+        if isinstance(state, _CrashSaved):
             self.forget()
-            return crash
-        if self.may_crash or (self._relied_at is None and not self._young and not self._recoveries):
+            return state.crash
+        if self.may_crash or (self._runs.is_empty and not self._recoveries):
             return Ok(None)
 
-        is_first = self._spec is None
+        is_first = isinstance(state, _TestInControl)
         asked_at = time.monotonic()
-        can_wait_until_end = self._created is not None and longest != math.inf
+        can_wait_until_end = self.block_began is not None and longest != math.inf
         try:
-            spec = self._spec or self._job.nomad.find_job(self._job.id)
+            spec = state.spec if isinstance(state, _Waiting) else self._job.nomad.find_job(self._job.id)
             allocations = self._job.nomad.job_allocations(self._job.id)
         except AgentApiError:
             if is_first and can_wait_until_end:  # a service can be healthy while a fault silences Nomad
@@ -120,14 +136,14 @@ class CrashWatch:
             self.forget()
             return Ok(None)
 
-        self._spec = spec
+        self._state = _Waiting(spec)
         tasks = list(tasks_of(spec, allocations))
-        seen = self._crashes(tasks, asked_at, longest, is_first=is_first)
+        seen = self._crashes(spec, tasks, asked_at, longest, is_first=is_first)
         if isinstance(seen, Broken):
             self.forget()
-            self._is_new = False
+            self._runs.has_new_tasks = False
             return seen
-        self._note_runs(tasks, asked_at)
+        self._runs.see(tasks, asked_at, expects_tasks=self._job.count > 0 and not self._job.launches)
         if isinstance(seen, Pending):
             return seen
         if can_wait_until_end and is_batch(spec):  # the test may need it before it completes
@@ -136,14 +152,14 @@ class CrashWatch:
 
     def _progress(self, asked_at: float, longest: float) -> Ok[None] | Pending:
         """Return what is left to watch of a job that has not crashed."""
-        if self._relied_at is not None and asked_at - self._relied_at < min(longest, PATIENCE):
+        if self._runs.awaits_starts(asked_at, min(longest, PATIENCE)):
             return Pending(f"the tasks of {self._job.id} have not all started yet")
-        if any(young.ripe_at(longest) > asked_at for young in self._young.values()):
+        if self._runs.has_young(asked_at, longest):
             return Pending(f"the tasks of {self._job.id} have not outlived their min_healthy_time yet")
         return Ok(None)
 
     def _crashes(
-        self, tasks: Sequence[Task], now: float, longest: float, *, is_first: bool
+        self, spec: Json, tasks: Sequence[Task], now: float, longest: float, *, is_first: bool
     ) -> Ok[None] | Pending | Broken:
         """Judge the crashes so far; pending while a task has yet to recover."""
         is_after_fault = is_first and self.is_disturbed()
@@ -151,7 +167,7 @@ class CrashWatch:
         def is_excused(run: TaskRun) -> bool:
             return is_after_fault or (is_first and run.was_killed)
 
-        crashes = [(run, task) for task in tasks for run in self._watched(task) if task.has_crashed(run)]
+        crashes = [(run, task) for task in tasks for run in self._runs.of(task, spec) if task.has_crashed(run)]
         crashes = [(run, task) for run, task in crashes if not is_excused(run)]
         crashes.sort(key=lambda crash: crash[0].started + crash[0].seconds * SECOND)
         if crashes and self.may_crash is False:
@@ -178,60 +194,26 @@ class CrashWatch:
 
     def _failed_start(self, tasks: Sequence[Task]) -> Broken | None:
         for task in tasks:
-            if task.key in self._unstarted and task.has_failed and not task.runs:
+            if self._runs.awaits_start_of(task) and task.has_failed and not task.runs:
                 event = last_event(task.allocation, {}).removeprefix(f"task {task.spec['Name']}: ")
                 return self._broken(task, "could not start", event)
         return None
 
-    def _watched(self, task: Task) -> list[TaskRun]:
-        """List the runs of a task whose crash would count."""
-        runs = []
-        if self._is_new and self._relied_at is not None and self._spec:
-            # An update in place keeps the events of the version before.
-            runs += [run for run in task.runs if run.started >= self._spec["SubmitTime"]]
-        if young := self._young.get(task.key):
-            # Its own events may be gone by now, after many restarts.
-            runs += [run for run in task.runs if run.started >= young.started][:1]
-        elif self._last_starts is not None:
-            runs += [run for run in task.runs if run.started > self._last_starts.get(task.key, 0)][:1]
-        return runs
-
-    def _note_runs(self, tasks: Sequence[Task], asked_at: float) -> None:
-        """Keep the runs that go on and are still young; if the test has relied on the job anew, add all such runs."""
-        wanted = [task for task in tasks if task.is_wanted]
-        still_young = {}
-        for task in (task for task in wanted if task.is_running):
-            young = self._young.get(task.key)
-            if young is None or young.started != task.runs[-1].started:
-                young = None if self._relied_at is None else self._as_young(task)
-            if young and young.ripe_at(math.inf) > asked_at:
-                still_young[task.key] = young
-        self._young = still_young
-        if self._relied_at is None:
-            return
-        # A group's service is registered before its tasks start, and that of an earlier version stays for a while.
-        self._unstarted = {task.key for task in wanted if task.is_due}
-        self._is_new = False
-        if self._unstarted or (not tasks and self._job.count > 0 and not self._job.launches):
-            self._last_starts = {task.key: task.runs[-1].started for task in tasks if task.runs}
-        else:
-            self._relied_at = self._last_starts = None
-
     def _as_young(self, task: Task) -> YoungRun:
         started = task.runs[-1].started
         born = time.monotonic() - max(0.0, time.time() - started / SECOND)
-        if self._created is not None:  # the host's clock may be behind
-            born = max(born, self._created)
+        if self.block_began is not None:  # the host's clock may be behind
+            born = max(born, self.block_began)
         return YoungRun(started, born, task.min_healthy_time)
 
     def _broken(self, task: Task, how: str, event: str) -> Broken:
         allocation, name = task.allocation, task.spec["Name"]
-        place = f"{allocation['Name']} on {self._job._host_name(allocation)}"
+        place = f"{allocation['Name']} on {self._job.host_name(allocation)}"
         reason = f"{self._job.id} crashed: task {name} of {place} {how}: {event}"
         if output := read_output(self._job.nomad, allocation, name):
             reason += f"; {output.summary}"
         subject = f"{stable(self._job.original_id)}: task {name}: {value_of(event, with_numbers=True)}"
-        if self._created is None:
+        if self.block_began is None:
             return Broken(reason, Cause("job-crashed", subject))
         return Broken(f"{reason}\n    {_REMEDY}", Cause("job-crashed", subject, remedy=_REMEDY))
 

@@ -65,7 +65,7 @@ def explaining(job: BaseJob, what: str, *, allocation: str = "", task: str = "")
 def state_of(job: BaseJob, allocation: Json) -> str:
     """Describe an allocation in one line, with Nomad's reason unless it runs or is complete."""
     status = allocation["ClientStatus"]
-    text = f"{allocation['Name']} of version {allocation['JobVersion']} on {job._host_name(allocation)} is {status}"
+    text = f"{allocation['Name']} of version {allocation['JobVersion']} on {job.host_name(allocation)} is {status}"
     if status in ("pending", "failed") and (event := last_event(allocation, {})):
         return f"{text}: {event}"
     return text

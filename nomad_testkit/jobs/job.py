@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -9,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.changes.log import ChangeLog
 from nomad_testkit.errors import AgentApiError, Cause, JobError, UsageError, WaitTimeout, near_miss, stable
 from nomad_testkit.jobs import changes
 from nomad_testkit.jobs.allocation import GONE, Allocation, HostFinder
@@ -25,7 +27,7 @@ from nomad_testkit.jobs.postponed import PostponedStops
 from nomad_testkit.jobs.services import services_of
 from nomad_testkit.jobs.stopping import SUBMISSION, Stop, submission_of
 from nomad_testkit.jobs.task_output import note_failed_tasks
-from nomad_testkit.jobs.task_records import note_tasks
+from nomad_testkit.jobs.task_records import TaskRecord, note_tasks, read_records
 from nomad_testkit.jobs.task_runs import started_tasks
 from nomad_testkit.jobs.versions import submitted_version
 from nomad_testkit.slips import with_block
@@ -63,14 +65,23 @@ class Job(BaseJob):
         self._suffix = ""
         """What keeps a submitted job apart from others; empty for one that was only found."""
         self._dispatched: list[Job] = []
-        self._crashes = CrashWatch(self, may_crash=None if may_crash is None else _is_true("may_crash", may_crash))
+        self.crashes = CrashWatch(self, may_crash=None if may_crash is None else _is_true("may_crash", may_crash))
         self._host_of: HostFinder = lambda node: None
         self._postponed = PostponedStops()
-        self._on_change: Callable[[Job], None] = lambda job: None
+        self._is_in_test: Callable[[], bool] = bool
+        self._last_records: Sequence[TaskRecord] = ()
 
-    def _join(self, host_of: HostFinder, host_names: Mapping[str, str], disturbed: Callable[[], bool]) -> None:
-        """Take from its cluster the hosts, and whether a fault or an operation has touched it."""
-        self._host_of, self._host_names, self._crashes.is_disturbed = host_of, host_names, disturbed
+    def _join(
+        self,
+        host_of: HostFinder,
+        host_names: Mapping[str, str],
+        disturbed: Callable[[], bool],
+        log: ChangeLog,
+        is_in_test: Callable[[], bool],
+    ) -> None:
+        """Take from its cluster the hosts, whether a fault or an operation has touched it, its log, and the test."""
+        self._host_of, self._host_names, self.crashes.is_disturbed = host_of, host_names, disturbed
+        self.changes, self._is_in_test = log, is_in_test
 
     @property
     def status(self) -> str:
@@ -83,7 +94,7 @@ class Job(BaseJob):
     def allocations(self) -> list[Allocation]:
         """List its allocations, including those that have ended. Raises AgentApiError."""
         self._postponed.stop_caught()
-        self._changes.see(listed := self.nomad.job_allocations(self.id))
+        self.history.see(listed := self.nomad.job_allocations(self.id))
         return [Allocation(self, one, self._host_of) for one in listed]
 
     def running(self, group: str | None = None) -> list[Allocation]:
@@ -97,7 +108,7 @@ class Job(BaseJob):
             listed = [one for one in self.allocations() if groups is None or one.group in groups]
         running = [one for one in listed if self._is_running(one)]
         if running:
-            self._crashes.rely()
+            self.crashes.rely()
         return sorted(running, key=lambda one: (one.group, len(one.name), one.name, one["CreateIndex"]))
 
     def _is_running(self, allocation: Allocation) -> bool:
@@ -155,7 +166,7 @@ class Job(BaseJob):
             spec = self._as_new_version(inputs.parsed(self.nomad))
             stored = submitted_version(self, self.nomad.register(spec))
             self._note_new_version(spec, stored, inputs.located())
-        self._crashes.note_update()
+        self.crashes.note_update()
 
     def revert(self, version: int | None = None) -> None:
         """Submit an earlier version again, by default the one before the current one. Checks then follow it."""
@@ -167,7 +178,7 @@ class Job(BaseJob):
             self._before_new_version(None)
             stored = submitted_version(self, self.nomad.revert_job(self.id, version))
         self._note_new_version(stored, stored, self._inputs.get(version))
-        self._crashes.note_update()
+        self.crashes.note_update()
 
     def scale(self, count: int, *, group: str | None = None, within: float | Deadline = WITHIN) -> None:
         """Set the count of a task group, or of each. Checks then follow it.
@@ -177,7 +188,7 @@ class Job(BaseJob):
         __tracebackhide__ = True
         check_count(count)
         for name in self._chosen_groups(group):
-            answer = changes.scale(self, name, count, within, self._crashes)
+            answer = changes.scale(self, name, count, within, self.crashes)
             with explaining(self, f"read {self.id}"):
                 stored = submitted_version(self, answer)
             inputs = self._inputs.get(self.version)
@@ -188,7 +199,7 @@ class Job(BaseJob):
         """Wait until its canaries are healthy, and promote them; `within` is in seconds."""
         __tracebackhide__ = True
         changes.promote(self, within)
-        self._note_change()
+        self.note_verb()
 
     def deployment(self, *, within: float | Deadline = WITHIN) -> Deployment:
         """Return the deployment of its current version; if Nomad has reverted an update, the one that failed.
@@ -198,17 +209,18 @@ class Job(BaseJob):
         __tracebackhide__ = True
         deployment = changes.current_deployment(self, within)
         if deployment.status == "failed":
-            self._changes.is_failure_known = True
+            self.history.is_failure_news = False
         return deployment
 
     def dispatch(self, *, meta: Mapping[str, str] | None = None, payload: str | bytes = b"") -> Job:
         """Dispatch a parameterized job, or launch a periodic one now, and return the child. It is stopped with it."""
         __tracebackhide__ = True
         spec = changes.start_child(self, meta or {}, payload)
-        child = Job(self.nomad, spec, original_id=self.original_id, may_crash=self._crashes.may_crash)
+        child = Job(self.nomad, spec, original_id=self.original_id, may_crash=self.crashes.may_crash)
         child.follow(self._server, gone=self._gone, leaderless=self._leaderless)
-        child._join(self._host_of, self._host_names, self._crashes.is_disturbed)
-        child._crashes.note_dispatch(self._crashes)
+        child._join(self._host_of, self._host_names, self.crashes.is_disturbed, self.changes, self._is_in_test)
+        child.note_verb(index=0, is_submission=True)
+        child.crashes.note_dispatch(self.crashes)
         self._dispatched.append(child)
         return child
 
@@ -229,9 +241,9 @@ class Job(BaseJob):
     def _before_new_version(self, may_crash: bool | None) -> None:
         """Report a crash that has happened so far: the new version would hide it."""
         __tracebackhide__ = True
-        require_no_crash([self._crashes], longest=0)
+        require_no_crash([self.crashes], longest=0)
         if may_crash is not None:
-            self._crashes.may_crash = _is_true("may_crash", may_crash)
+            self.crashes.may_crash = _is_true("may_crash", may_crash)
 
     def _as_new_version(self, spec: Json) -> Json:
         """Give a parsed job the identity of this one, and keep it apart from others in the same way."""
@@ -253,18 +265,20 @@ class Job(BaseJob):
             self._inputs[version] = inputs
 
     def _note_new_version(self, spec: Json, stored: Json, inputs: JobInputs | None) -> None:
-        if stored["Version"] != self.version:  # Nomad stores none for an unchanged job
-            self._changes.note_version(stored["JobModifyIndex"], (name for name, _ in services_of(self.spec)))
+        is_new = stored["Version"] != self.version  # Nomad stores none for an unchanged job
+        if is_new:
+            self.history.note_version(name for name, _ in services_of(self.spec))
         self._note_version(spec, stored["Version"], inputs)
-        self._note_change()
+        self.note_verb(index=stored["JobModifyIndex"] if is_new else math.inf)
 
-    def _note_change(self) -> None:
-        super()._note_change()
-        self._crashes.note_change()
-        self._on_change(self)
+    def note_verb(self, *, index: float = math.inf, is_submission: bool = False) -> None:
+        """Also watch the tasks that the verb starts."""
+        super().note_verb(index=index, is_submission=is_submission)
+        self.crashes.note_change()
 
-    def _with_dispatched(self) -> list[Job]:
-        return [self, *(job for child in self._dispatched for job in child._with_dispatched())]
+    def with_dispatched(self) -> list[Job]:
+        """List the job, and the children that the test has dispatched."""
+        return [self, *(job for child in self._dispatched for job in child.with_dispatched())]
 
     def stop(self, *, purge: bool = True, within: float | Deadline = STOP_WITHIN) -> None:
         """Stop the job and its children, and wait until none of their allocations runs; `within` is in seconds.
@@ -275,11 +289,22 @@ class Job(BaseJob):
         """
         if self._leaderless():
             raise WaitTimeout(f"{self.id} is left in the cluster, which has no leader")
-        for job in self._with_dispatched():
-            job._crashes.save_crash()
+        for job in self.with_dispatched():
+            job.crashes.save_crash()
         deadline = within if isinstance(within, Deadline) else Deadline.after(within)
-        self._changes.note_change()
-        Stop(self).run(deadline, purge=purge)
+        BaseJob.note_verb(self)  # it starts no tasks to watch
+        Stop(self).run(deadline, purge=purge, before_purge=self._keep_records)
+        for job in self.with_dispatched() if purge else ():
+            self.changes.note_purge(job)
+
+    def _keep_records(self) -> None:
+        """The test may still fail, and Nomad then no longer has the output."""
+        if self._is_in_test() and (records := read_records(self)):
+            self._last_records = records
+
+    def note_tasks(self, error: BaseException) -> None:
+        """Add the events and the last output of its tasks to the error of a test, also after its purge."""
+        note_tasks(error, self, self._last_records)
 
 
 @with_block
@@ -312,24 +337,25 @@ def submitted(
         raise _taken(job)
     job._suffix = suffix
     job._note_version(job.spec, 0, inputs.located())
-    job._crashes.note_submission()
+    job.crashes.note_submission()
     try:
         # Inside the try: a request that timed out may still have registered the job.
         if keep_id:
             _register_new(job)
         else:
             job.nomad.register(job.spec)
+        job.note_verb(index=0, is_submission=True)
         yield job
         if not job._leaderless():  # else `stop` reports that
-            require_no_crash(one._crashes for one in job._with_dispatched())
+            require_no_crash(one.crashes for one in job.with_dispatched())
     except BaseException as error:
-        for one in job._with_dispatched():
-            one._crashes.forget()
+        for one in job.with_dispatched():
+            one.crashes.forget()
         if isinstance(error, WaitTimeout):
             note_allocations(error, job)
         if not isinstance(error, KeyboardInterrupt | SystemExit | GeneratorExit):
             note_failed_tasks(error, job)
-            note_tasks(error, job)
+            job.note_tasks(error)
             if job._postponed.postpone(partial(job.stop, within=stop_within), error):
                 raise
         try:

@@ -23,6 +23,10 @@ class OwnJobs:
         self._ended: list[Job] | None = None
         """Those whose blocks have ended; None outside a test, where nothing would bound the list."""
 
+    def is_in_test(self) -> bool:
+        """Return whether a test is running, with its setup and teardown."""
+        return self._ended is not None
+
     def begin_test(self) -> None:
         """Remember ended jobs from now on."""
         self._ended = []
@@ -42,10 +46,17 @@ class OwnJobs:
             if self._ended is not None:
                 self._ended.append(job)
 
-    def note_change(self, job: Job) -> None:
-        """Follow a job that the test has only found, once it has changed it."""
-        if job not in self._found:
-            self._found.append(job)
+    def note_found(self, job: Job) -> None:
+        """Count a job that Nomad had already as the test's, until the test ends."""
+        self._found.append(job)
+
+    def of_test(self) -> list[Job]:
+        """List all jobs of the test: those with open blocks, the found ones, and the ended ones, the latest first."""
+        return [*self.submitted, *self._found, *reversed(self._ended or ())]
+
+    def services(self) -> list[str]:
+        """List the names of the services that the test's jobs register."""
+        return sorted({name for job in _with_children([*self.submitted, *self._found]) for name in job.services})
 
     def owners(self, service: str) -> list[Job]:
         """List the submitted jobs that register a service."""
@@ -59,12 +70,13 @@ class OwnJobs:
 
     def followed(self, service: str) -> list[Job]:
         """List the other jobs whose changes affect a service, although not all of its instances need be theirs."""
-        found = [job for job in self._found if _registers(job, service)]
-        return [*found, *(job for job in (*self.submitted, *self._found) if _has_dropped(job, service))]
+        changed = [job for job in self._found if job.changes.last_verb(job)]
+        found = [job for job in changed if _registers(job, service)]
+        return [*found, *(job for job in (*self.submitted, *changed) if _has_dropped(job, service))]
 
 
 def _with_children(jobs: Iterable[Job]) -> list[Job]:
-    return [job for parent in list(jobs) for job in parent._with_dispatched()]
+    return [job for parent in list(jobs) for job in parent.with_dispatched()]
 
 
 def _registers(job: Job, service: str) -> bool:
@@ -72,4 +84,4 @@ def _registers(job: Job, service: str) -> bool:
 
 
 def _has_dropped(job: Job, service: str) -> bool:
-    return service.lower() in job._changes.former_services and not _registers(job, service)
+    return service.lower() in job.history.former_services and not _registers(job, service)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -30,15 +30,18 @@ class Stop:
 
     _job: BaseJob
 
-    def run(self, deadline: Deadline, *, purge: bool) -> None:
+    def run(self, deadline: Deadline, *, purge: bool, before_purge: Callable[[], None]) -> None:
         """Stop the job first, so that it starts no more children. Raises AgentApiError and WaitTimeout."""
         job = self._job
         if not wait_until(f"the owner of {job.id}", self._is_own, deadline=deadline):
             return
         wait_until(f"deregistration of {job.id}", lambda: self._deregister(job.id), deadline=deadline)
         children = wait_until(f"the end of {job.id}", self._ended, deadline=deadline, where=job.nomad.address)
+        if not purge:
+            return
+        before_purge()
         # Only now: since 1.8, Nomad forgets a purged job's allocations at once, while their tasks still run.
-        for job_id in (*children, job.id) if purge else ():
+        for job_id in (*children, job.id):
             wait_until(f"purge of {job_id}", partial(self._deregister, job_id, purge=True), deadline=deadline)
 
     @pending_if_transient
@@ -74,7 +77,7 @@ class Stop:
                 return waits
         ids = [str(job["ID"]) for job in jobs if job["ID"] != self._job.id]
         every = [one for job_id in (self._job.id, *ids) for one in self._job.nomad.job_allocations(job_id)]
-        self._job._changes.allocation_ids.update(allocation["ID"] for allocation in every)
+        self._job.history.allocation_ids.update(allocation["ID"] for allocation in every)
         left = [allocation for allocation in every if allocation["ClientStatus"] not in ENDED]
         dead = self._dead_nodes() if left else ()
         left = [allocation for allocation in left if allocation["NodeID"] not in dead]

@@ -1,10 +1,12 @@
-"""What a job's tasks have written and gone through, saved with the exception that ends the job."""
+"""What a job's tasks have written and gone through, saved with the exception that fails a test."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
 from nomad_testkit.errors import AgentApiError, Context, notes_of
@@ -21,31 +23,62 @@ logger = logging.getLogger(__name__)
 Json = Mapping[str, Any]
 
 _MOST_SAVED, _MOST_SHOWN = 20, 4
+_THREADS = 8
 _EVENTS = "events"
 _SECONDS = 10.0
 """For all jobs of one error. Then only events are saved: a silent client costs a time-out for each request."""
 _SECONDS_LEFT = "_nomad_testkit_seconds_for_tasks"
 
 
-def note_tasks(error: BaseException, job: BaseJob) -> None:
-    """Keep the events and the output of a job's tasks for the evidence, and add some to an error; never raise."""
-    deadline = Deadline.after(getattr(error, _SECONDS_LEFT, _SECONDS))
+@dataclass(frozen=True, slots=True)
+class TaskRecord:
+    """The events of one task, and the end of its output."""
+
+    summary: str
+    """The state of its allocation, and its events."""
+    events: TaskOutput
+    outputs: tuple[TaskOutput, ...]
+
+
+def read_records(job: BaseJob, deadline: Deadline | None = None) -> list[TaskRecord]:
+    """Read the records of the tasks of a job and its children, after `deadline` only their events; never raise."""
+    limit = deadline or Deadline.after(_SECONDS)
+
+    def read(allocation: Json, task: str) -> TaskRecord:
+        text = redact("\n".join(described_events(allocation["TaskStates"][task])))
+        events = TaskOutput(allocation["JobID"], allocation["ID"], task, _EVENTS, text)
+        outputs = () if limit.passed else tuple(_outputs(job, allocation, task))
+        return TaskRecord(_summary(job, allocation, events), events, outputs)
+
     try:
-        for allocation, task in _tasks(job)[:_MOST_SAVED]:
-            events = redact("\n".join(described_events(allocation["TaskStates"][task])))
-            records = [TaskOutput(allocation["JobID"], allocation["ID"], task, _EVENTS, events)]
-            if not deadline.passed:
-                records += _outputs(job, allocation, task)
-            keep_outputs(error, records)
-            # Counted for the error, which may end many jobs.
-            if sum(one.stream == _EVENTS for one in outputs_of(error)) <= _MOST_SHOWN:
-                for note in (_summary(job, allocation, records[0]), *map(str, records[1:])):
-                    if note not in notes_of(error):
-                        error.add_note(Context(note))
-    except Exception as second:  # it must not hide the failure that it explains
-        logger.debug("the tasks of %s cannot be read: %s", job.id, second)
+        with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-tasks") as pool:
+            return list(pool.map(lambda pair: read(*pair), _tasks(job)[:_MOST_SAVED]))
+    except Exception as error:  # it must not hide a failure that it explains, nor keep a job from its purge
+        logger.debug("the tasks of %s cannot be read: %s", job.id, error)
+        return []
+
+
+def note_tasks(error: BaseException, job: BaseJob, saved: Sequence[TaskRecord] = ()) -> None:
+    """Keep the events and the output of a job's tasks for the evidence, and add some to an error; never raise.
+
+    `saved` has those of a job that is purged.
+    """
+    noted = {(one.allocation, one.task) for one in outputs_of(error) if one.stream == _EVENTS}
+    deadline = Deadline.after(getattr(error, _SECONDS_LEFT, _SECONDS))
     with suppress(AttributeError):  # a frozen dataclass can be an exception
+        for record in saved or read_records(job, deadline):
+            if (record.events.allocation, record.events.task) not in noted:
+                _note(error, record)
         setattr(error, _SECONDS_LEFT, deadline.remaining())
+
+
+def _note(error: BaseException, record: TaskRecord) -> None:
+    keep_outputs(error, [record.events, *record.outputs])
+    # Counted for the error, which may end many jobs.
+    if sum(one.stream == _EVENTS for one in outputs_of(error)) <= _MOST_SHOWN:
+        for note in (record.summary, *map(str, record.outputs)):
+            if note not in notes_of(error):
+                error.add_note(Context(note))
 
 
 def _tasks(job: BaseJob) -> list[tuple[Json, str]]:

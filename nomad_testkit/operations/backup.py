@@ -12,10 +12,10 @@ from typing import Any
 
 from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.agents.clients.snapshots import check_snapshot, contains_keys
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import Listed
 from nomad_testkit.errors import AgentApiError, UsageError
@@ -90,7 +90,7 @@ def restore(cluster: Cluster, backup: Backup) -> None:
     _bring_keys(cluster, backup)
     for agent in cluster.agents:
         await_leader(cluster, agent).api(agent).restore_snapshot(getattr(backup, agent))
-    cluster.disturbances.touch(cluster.own_hosts)  # the servers now know what the snapshots say
+    cluster.changes.touch(cluster.own_hosts)  # the servers now know what the snapshots say
     wait = partial(wait_until, deadline=Deadline.after(WITHIN), where=cluster.run_id)
     if cluster.has("nomad"):
         wait("Nomad to know its own clients alone", lambda: _purge(cluster, own))
@@ -142,7 +142,7 @@ def _bring_keys(cluster: Cluster, backup: Backup) -> None:
             server.run(f"chown --reference={shlex.quote(folder)} {shlex.quote(path)}", sudo=True)
         logger.info("%s: restarting nomad, which reads its keys when it starts", server)
         server.run(f"systemctl restart {shlex.quote(server.unit_of('nomad'))}", sudo=True, timeout=WITHIN)
-        cluster.disturbances.touch([server])
+        cluster.changes.touch([server])
         require_healthy(cluster)
 
 

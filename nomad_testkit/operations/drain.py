@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.cluster.steps import draining

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.cluster.arrivals import await_sizes
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.errors import DeployError, Lacking, UsageError, did_you_mean
@@ -36,7 +36,7 @@ def replace_servers(cluster: Cluster, *, between: Callable[[], None] | None = No
     if not servers:
         raise UsageError(f"expected servers to replace in {cluster.run_id}, found none that run")
     cluster.needs("ec2")
-    cluster.disturbances.before_change()
+    cluster.changes.before_change()
     instance_faults.require_replaceable(cluster, list(servers))
     for server in servers:
         with step(cluster, f"replace {server}", server):
@@ -62,7 +62,7 @@ def scale(cluster: Cluster, group: str, count: int) -> None:
     servers = group in {*cluster.roles.nomad_servers, *cluster.roles.consul_servers}
     count = integer(f"hosts of {group}", count, least=1 if servers else 0)
     cluster.needs("ec2")
-    cluster.disturbances.before_change()
+    cluster.changes.before_change()
     autoscaling: Any = as_target(cluster.target).client("autoscaling")
     with aws_errors_as(DeployError, f"{group} could not be scaled to {count}"):
         groups = scaling_groups(autoscaling, cluster.run_id)

@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.checks import Check, RunsVersion
 from nomad_testkit.checks.per_agent import hosts_of, servers_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.agent_failure import AgentFailure
 from nomad_testkit.cluster.check import Unanswered, ask_every
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.steps import step
 from nomad_testkit.downloads.agents import Agent, identify
@@ -153,7 +153,7 @@ def _one(
         checks += client_checks(cluster)
     with step(cluster, f"upgrade {agent.name} on {host}", host):
         _replace_program(agent, host, old[host])
-        cluster.disturbances.touch([host])
+        cluster.changes.touch([host])
         cluster.require(*checks, within=WITHIN)
     host.discover()  # `host.agents` has the version
     if between is not None:

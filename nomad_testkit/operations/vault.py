@@ -12,10 +12,10 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.checks.host_state import node_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.downloads.agents.vault import get_vault
 from nomad_testkit.downloads.agents.versions import is_newer

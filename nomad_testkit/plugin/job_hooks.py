@@ -25,8 +25,7 @@ _blocks = pytest.StashKey[list[Block]]()
 def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
     """Begin a test."""
     __tracebackhide__ = True
-    if own := _own_jobs(current_cluster(item.config)):
-        own.begin_test()
+    _begin_test(current_cluster(item.config))
     with _phase(item):
         return (yield)
 
@@ -40,7 +39,7 @@ def pytest_fixture_setup(
     value = yield
     item = request.config.stash.get(_running, None)
     if fixturedef.argname == "nomad_cluster" and item and (own := _own_jobs(value)):
-        own.begin_test()
+        _begin_test(value)
         _postpone_stops(own, item)
     return value
 
@@ -80,7 +79,7 @@ def _phase(item: pytest.Item) -> Iterator[None]:
         with collected_blocks() as blocks:
             yield
     except (Exception, pytest.fail.Exception) as error:
-        _note_open_jobs(error, item)
+        _note_jobs(error, item)
         raise
     finally:
         item.config.stash[_running] = None
@@ -89,18 +88,22 @@ def _phase(item: pytest.Item) -> Iterator[None]:
     item.stash.setdefault(_blocks, []).extend(blocks)
 
 
+def _begin_test(cluster: Any) -> None:
+    if own := _own_jobs(cluster):
+        own.begin_test()
+        cluster.changes.begin_test()
+
+
 def _postpone_stops(own: OwnJobs, item: pytest.Item) -> None:
     if has_prompt(item.config):
         # A finalizer runs before those of the test's fixtures, and also if the user quits at the prompt.
         own.postponed.at_teardown = item.addfinalizer
 
 
-def _note_open_jobs(error: BaseException, item: pytest.Item) -> None:
+def _note_jobs(error: BaseException, item: pytest.Item) -> None:
     if own := _own_jobs(cluster_of(item)):
-        from nomad_testkit.jobs.task_records import note_tasks
-
-        for job in list(own.submitted):
-            note_tasks(error, job)
+        for job in own.of_test():
+            job.note_tasks(error)
 
 
 def _own_jobs(cluster: object) -> OwnJobs | None:

@@ -55,7 +55,7 @@ def pytest_fixture_setup(
         turns := config.stash[WORKERS].turns(cluster.run_id, partial(catch_up, cluster))
     ):
         config.stash[_shared] = cluster, turns
-        cluster.disturbances.before_change = partial(turns.take, alone=True)
+        cluster.changes.before_change = partial(turns.take, alone=True)
         turns.take(alone=changes_hosts(config.stash[_item]))
     return cluster
 

@@ -103,7 +103,7 @@ def catch_up(shared: Cluster) -> None:
     if (run := Run.by_id(shared.run_id)) and not shared.is_connected:
         object.__setattr__(shared, "sizes", run.description()["sizes"] or shared.sizes)
     shared.refresh()
-    shared.disturbances.touch(shared.own_hosts)
+    shared.changes.touch(shared.own_hosts)
     # The other test may have ended with an agent that is still starting. If that lasts, this one's checks report it.
     for check in shared.fresh_evidence():
         with suppress(WaitTimeout, BrokenError):

@@ -4,7 +4,17 @@ import ast
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-_FAILURES = {"Broken", "CheckFailed", "Delta", "DeployError", "Difference", "NotBooted", "Pending", "Settling"}
+_FAILURES = {
+    "Broken",
+    "CheckFailed",
+    "Delta",
+    "DeployError",
+    "Difference",
+    "NotBooted",
+    "Pending",
+    "Settling",
+    "Unnoticed",
+}
 _FAILURES |= {"Shortfall"}
 _OF_ANY_OUTCOME = {"Outcome", "Result", "Verdict"}
 """These are failures only with one of `_FAILING` among their arguments."""

@@ -25,7 +25,7 @@ LAYERS = """
     runs modules examples
     downloads setup
     ec2
-    agents jobs
+    agents changes jobs
     targets
     sweep cluster
     checks audit

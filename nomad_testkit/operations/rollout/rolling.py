@@ -14,9 +14,9 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import DeployError, Lacking, TestkitError, UsageError, did_you_mean
 from nomad_testkit.faults.arguments import boolean, integer, number

@@ -116,7 +116,7 @@ class Supervised:
 
     def restart(self) -> None:
         """Restart the agent as an operator does. Raises Stopped and HostError."""
-        self.cluster.disturbances.touch([self.host])
+        self.cluster.changes.touch([self.host])
         self._reset_start_limit()
         if self.unit:  # a start may block until the agent has joined
             self.host.run(f"systemctl restart --no-block {shlex.quote(self.unit)}", sudo=True)
@@ -154,7 +154,7 @@ class Supervised:
 
     @contextmanager
     def _killed_program(self) -> Iterator[None]:
-        self.cluster.disturbances.touch([self.host])
+        self.cluster.changes.touch([self.host])
         try:
             self.host.run(f"kill -KILL {self.pid}", sudo=True)
             yield

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.listeners import why_refused
-from nomad_testkit.checks.service_health import REFUSED, ServiceInstance
-from nomad_testkit.cluster.matching import host_of
+from nomad_testkit.checks.service_health import REFUSED, LatestOutputs, ServiceInstance
 from nomad_testkit.jobs.services import group_services, provider_of, services_of
 from nomad_testkit.scenarios.jobs.shortfalls import Unhealthy
 
 if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.consul import ConsulClient
     from nomad_testkit.checks.allocations import ParsedAllocation
     from nomad_testkit.cluster.cluster import Cluster
     from nomad_testkit.jobs.job import Job
@@ -37,13 +34,9 @@ def instances_of(cluster: Cluster, job: Job, allocations: Sequence[ParsedAllocat
 
 
 def _in_consul(cluster: Cluster, name: str) -> Iterator[ServiceInstance]:
-    def agent_of(node: Json) -> ConsulClient | None:
-        host = host_of(cluster, node)
-        return host.consul if host else None
-
-    for entry in cluster.consul.health(name):
+    for instance in LatestOutputs(cluster).instances(cluster.consul.health(name)):
         # Consul ignores the case of names, and the job's spelling counts.
-        yield replace(ServiceInstance.parse(entry, partial(agent_of, entry["Node"])), service=name)
+        yield replace(instance, service=name)
 
 
 def first_unhealthy(

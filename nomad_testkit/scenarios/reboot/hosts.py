@@ -112,15 +112,15 @@ def _reboot(cluster: Cluster, hosts: Sequence[Host], within: float) -> None:
             after = _failures(cluster, before, within)
             _raise(failures | {f"{host} did not come back from a reboot": why for host, why in after.items()})
     finally:
-        cluster.disturbances.forget(hosts)
+        cluster.changes.forget(hosts)
 
 
 def _failures(cluster: Cluster, expected: Mapping[Host, Expected], within: float) -> dict[Host, Broken | None]:
-    cluster.disturbances.forget(expected)  # each is judged here, and must not delay another's job
+    cluster.changes.forget(expected)  # each is judged here, and must not delay another's job
     with ThreadPoolExecutor(len(expected) or 1, thread_name_prefix="nomad-testkit-reboot") as pool:
         found = pool.map(lambda host: failure_of(cluster, host, expected[host], within), expected)
         failures = dict(zip(expected, found, strict=True))
-    cluster.disturbances.reported.update(host.instance_id for host, why in failures.items() if why is not None)
+    cluster.changes.reported.update(host.instance_id for host, why in failures.items() if why is not None)
     return failures
 
 

@@ -19,12 +19,12 @@ from nomad_testkit.baseline.difference import lines, require_no_loss
 from nomad_testkit.baseline.observer import LOSS_SECONDS, Observer
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.baseline.sources.findings import facts_of, finding_result, is_new, stored
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.checks import Answer, Check, ClusterView, NodeGone, NoFailedMembers, Verdict, ask_every
 from nomad_testkit.checks.probe_tasks import drivers_of
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.errors import AgentApiError, CheckFailed, WaitTimeout

@@ -42,10 +42,13 @@ def jobs() -> Cases:
     yield waits("a log is missing", check.judge(replace(view, logs={})))
 
     def after_change(seconds: float) -> Any:
-        changes = stub(listed=[{"ClientStatus": "running"}], seconds_to_settle=lambda *_: seconds)
+        freshness = stub(seconds_left_of=lambda *_: seconds, **{"outages.objection.return_value": None})
         running = scheduling.AllocationsRunning(cluster.job)
-        running.job._changes = changes
-        with patch("nomad_testkit.cluster.check.Check._look", lambda *_: Ok("")):
+        running.job.history.listed = [{"DesiredStatus": "run", "ClientStatus": "running", "TaskGroup": "g"}]
+        with (
+            patch("nomad_testkit.cluster.check.Check._look", lambda *_: Ok("")),
+            patch.object(scheduling, "Freshness", lambda *_: freshness),
+        ):
             return running._look(cluster)
 
     yield passes("its results are fresh", after_change(0))

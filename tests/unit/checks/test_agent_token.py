@@ -4,8 +4,8 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from nomad_testkit.changes.log import ChangeLog
 from nomad_testkit.checks import agent_token, host_state
-from nomad_testkit.cluster.disturbances import Disturbances
 from nomad_testkit.cluster.log_lines import from_journal
 
 REFUSED, SYNCED = "[WARN] agent: Coordinate update blocked by ACLs", "[INFO] agent: Synced node info"
@@ -37,7 +37,7 @@ def test_only_a_new_or_lasting_refusal_counts(lines: dict[int, str], running: in
 def test_a_boot_has_to_restore_only_a_token_that_the_agent_had(
     before_reload: bool, after_reboot: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    cluster, host = MagicMock(disturbances=Disturbances()), MagicMock()
+    cluster, host = MagicMock(changes=ChangeLog()), MagicMock()
     monkeypatch.setattr(agent_token, "is_accepted", MagicMock(side_effect=[before_reload, after_reboot]))
     host_state.had_agent_token(cluster, host)
     assert bool(host_state.lasting_abilities(cluster, host)) == before_reload

@@ -11,6 +11,7 @@ from verdicts import everyone, first, pending
 
 from nomad_testkit.checks import Check, NodesReady, Registered
 from nomad_testkit.checks.registration import ServiceInstance
+from nomad_testkit.checks.service_health import LatestOutputs
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.wait import Broken, Ok, Pending
 
@@ -132,14 +133,27 @@ def test_only_a_nomad_that_should_register_itself_is_missing(config: dict[str, A
     assert Registered("nomad", 3).verdict(cluster.with_answer("nomad", "/v1/agent/self", {"config": config})) == verdict
 
 
+def failing_entry(node: str, output: str, serf: str = "passing") -> dict[str, Any]:
+    service = {"ID": "_nomad-task-0a1b2c3d-0000-4000-8000-123456789abc-group-api-api-http", "Address": "", "Port": 80}
+    check = {"Name": "ready", "CheckID": "c1", "Status": "critical", "Output": output, "ServiceID": service["ID"]}
+    of_node = {"Name": "Serf", "Status": serf, "Output": "", "ServiceID": ""}
+    return {"Node": {"Node": node, "Address": ""}, "Service": service, "Checks": [of_node, check]}
+
+
 @pytest.mark.parametrize(
-    ("agent", "said"), [(Mock(get=lambda _: {"c1": {"Output": "404"}}), "404"), (None, "no output")]
+    ("entry", "at_agent", "said"),
+    [
+        (failing_entry("i-1", ""), {"Status": "critical", "Output": "404"}, "404"),
+        (failing_entry("i-1", "refused"), {"Status": "critical", "Output": "404"}, "404"),
+        (failing_entry("i-1", "refused"), {"Status": "passing", "Output": "200 OK"}, "refused"),
+        (failing_entry("i-1", "refused", serf="critical"), {"Status": "critical", "Output": "404"}, "refused"),
+        (failing_entry("elsewhere", ""), {"Status": "critical", "Output": "404"}, "no output"),
+    ],
 )
-def test_the_output_of_a_young_check_comes_from_its_own_agent(agent: Mock | None, said: str) -> None:
-    allocation = "0a1b2c3d-0000-4000-8000-123456789abc"
-    service = {"ID": f"_nomad-task-{allocation}-group-api-api-http", "Address": "", "Port": 80}
-    check = {"Name": "ready", "CheckID": "c1", "Status": "critical", "Output": "", "ServiceID": service["ID"]}
-    of_node = {"Name": "Serf", "Status": "passing", "Output": "", "ServiceID": ""}
-    entry = {"Node": {"Node": "n1", "Address": "10.0.0.1"}, "Service": service, "Checks": [of_node, check]}
-    found = ServiceInstance.parse(entry, lambda: agent)
-    assert (found.allocation, list(map(str, found.checks))) == (allocation, [f"'ready' is critical: {said}"])
+def test_the_output_of_a_failing_check_comes_from_its_own_agent(entry: Any, at_agent: Any, said: str) -> None:
+    host = Mock(instance_id="i-1", private_ip="10.0.0.1", aliases=(), addresses=())
+    host.consul.get.return_value = {"c1": at_agent}
+    latest = LatestOutputs(Mock(hosts=[host], own_hosts=[host]))
+    for instance in latest.instances([entry, entry]):
+        assert (instance.allocation[:8], str(*instance.checks)) == ("0a1b2c3d", f"'ready' is critical: {said}")
+    assert host.consul.get.call_count <= 1

@@ -23,7 +23,8 @@ from nomad_testkit.checks import (
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.confinement import with_confinement
 from nomad_testkit.checks.healing import RefusesWrites, leader_of
-from nomad_testkit.checks.own_instances import _JobNow, unless
+from nomad_testkit.checks.own_instances import unless
+from nomad_testkit.checks.service_jobs import ServiceJob
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.cluster.log_lines import messages
@@ -119,7 +120,7 @@ def test_nomads_service_is_found_under_another_name(fake: Any) -> None:
     server = host("servers-0")
     server.consul.configure_mock(get=lambda *_, **__: [{"ServiceName": "jobs", "Node": "a"}], nodes=list)
     fake(registration, HostIndex=lambda _: stub(find=lambda _: server))
-    fake(registration, service_instances=lambda name: [stub()] * (name == "jobs"))
+    fake(registration, LatestOutputs=lambda _: stub(instances=lambda name: [stub()] * (name == "jobs")))
     server.consul.health = lambda name, **_: name
     view = registration._observe_nomads(cluster_of([server], []), "nomad", [server])
     assert len(view.answers[0].value) == 1
@@ -220,14 +221,12 @@ def test_a_system_job_is_wanted_everywhere() -> None:
 
 
 def test_a_purged_job_has_no_instances_and_a_parent_has_those_of_its_children() -> None:
-    job = stub(spec={}, launches="", **{"nomad.job.side_effect": refusal(404), "_changes.listed": None})
-    job._changes.has_changes = False
-    assert not _JobNow.read(job, "web").allocations
-    job.configure_mock(
-        launches="periodic", children=lambda: [{"ID": "a"}], **{"nomad.job_allocations.return_value": ["b"]}
-    )
-    _JobNow.read(job, "web")
-    job._changes.see.assert_called_once_with(["b"])
+    job = stub(spec={}, launches="", **{"nomad.job.side_effect": refusal(404), "history.listed": None})
+    job.changes.last_verb.return_value = None
+    assert not ServiceJob.read(job, "web", stub()).allocations
+    job.configure_mock(launches="periodic", all_allocations=lambda stale: ["b"])
+    ServiceJob.read(job, "web", stub())
+    job.history.see.assert_called_once_with(["b"])
 
 
 def test_the_unit_of_a_confined_client_is_read(fake: Any) -> None:

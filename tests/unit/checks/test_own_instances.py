@@ -1,6 +1,8 @@
 """Which instances of a service are evidence; tests/shared_clusters/test_changes_and_checks.py has real ones."""
 
-from dataclasses import dataclass
+from contextlib import nullcontext
+from contextvars import Context
+from dataclasses import dataclass, replace
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock
@@ -8,16 +10,23 @@ from unittest.mock import Mock
 import pytest
 from verdicts import broken, pending
 
+from nomad_testkit.changes.log import not_acting
+from nomad_testkit.changes.outages import Outage
 from nomad_testkit.checks import Check, Ok, Pending, require
 from nomad_testkit.checks.own_instances import OwnInstances
 from nomad_testkit.checks.service_health import CheckResult, ServiceInstance
-from nomad_testkit.cluster.check import Settling
+from nomad_testkit.cluster.freshness import FOLLOW_SECONDS, NOTICE_SECONDS, Settling, Unnoticed, asking
 from nomad_testkit.errors import AgentApiError, CheckFailed
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.own_jobs import OwnJobs
+from nomad_testkit.wait import Deadline, deadlines_within
 
 CHANGE = 50
 """The index of version 1."""
+
+
+def host_at(number: int) -> Mock:
+    return Mock(instance_id=f"i-{number}", private_ip=f"10.0.0.{number}", aliases=(), addresses=())
 
 
 class World:
@@ -25,23 +34,43 @@ class World:
 
     def __init__(self) -> None:
         self.now = 0.0
+        self.failing: tuple[str, ...] = ()
         self.check: dict[str, Any] = {"Interval": 10e9, "Timeout": 2e9}
         self.service = {"Name": "Web", "Checks": [self.check]}
-        group = {"Name": "g", "Count": 1, "Services": [self.service], "Tasks": [{"Name": "t"}]}
+        group: Any = {"Name": "g", "Count": 1, "Services": [self.service], "Tasks": [{"Name": "t"}]}
         spec = {"ID": "shop", "Type": "service", "Version": 1, "JobModifyIndex": CHANGE, "TaskGroups": [group]}
         self.nomad = Mock()
         self.nomad.in_namespace.return_value, self.nomad.job.return_value = self.nomad, spec
         self.nomad.job_evaluations.return_value = self.nomad.job_deployments.return_value = []
         self.nomad.job_allocations.return_value = self.allocations = list[dict[str, Any]]()
-        self.job = Job(self.nomad, spec)
-        self.cluster: Any = SimpleNamespace(_own_jobs=OwnJobs())
+        self.group, self.job = group, Job(self.nomad, spec)
+        self.changes = self.job.changes
+        server, *self.clients = hosts = [host_at(number) for number in range(3)]
+        server.nomad = self.nomad
+        self.nomad.nodes.return_value = []
+        self.nomad.get.side_effect = AgentApiError("nomad", "url", 404, "not found")
+        self.cluster: Any = SimpleNamespace(_own_jobs=OwnJobs(), changes=self.changes, hosts=hosts, nomad=self.nomad)
+        self.cluster.consul_servers = self.cluster.nomad_servers = [server]
         self.cluster._own_jobs.submitted.append(self.job)
 
     def update(self) -> None:
-        self.job._changes.note_version(CHANGE, ["web"])
+        self.job.history.note_version(["web"])
+        self.job.note_verb(index=CHANGE)
+
+    def cut_off(self, host: str, *agents: Any) -> None:
+        self.changes.note_outage(Outage(frozenset({host}), lambda: False, agents, begins_at=self.now))
+
+    def other_job(self, kind: str = "service") -> dict[str, Any]:
+        """Submit a job whose one allocation is returned, and still pending."""
+        allocation = {"DesiredStatus": "run", "ClientStatus": "pending", "JobVersion": 0, "ID": "other"}
+        nomad = Mock(**{"job_evaluations.return_value": [], "job_allocations.return_value": [allocation]})
+        nomad.in_namespace.return_value = nomad
+        self.changes.note_verb(Job(nomad, {"ID": "other", "Type": kind, "Version": 0, "JobModifyIndex": 70}), index=0)
+        return allocation
 
     def add(self, name: str, **facts: Any) -> dict[str, Any]:
         allocation = {"ID": name, "Name": name, "TaskGroup": "g", "NodeID": "n", "CreateIndex": 60, "JobVersion": 1}
+        allocation["NodeName"] = "i-1"
         tasks = {"t": {"State": "running", "StartedAt": "2027-01-01T00:00:00Z"}}
         self.allocations.append(allocation | {"DesiredStatus": "run", "ClientStatus": "running", "TaskStates": tasks})
         self.allocations[-1].update(facts)
@@ -54,16 +83,15 @@ class World:
     def look(self, *allocations: str, count: int | None = None, checks: int = 1, **how: bool) -> tuple[list[str], Any]:
         results = (CheckResult("alive", "passing", ""),) * checks
         own = OwnInstances.of(self.cluster, "web", **how)
-        instances = own.among(
-            [ServiceInstance("", "", 1, (), allocation=one, checks=results) for one in allocations], count
-        )
+        instance = ServiceInstance("i-1", "", 1, self.failing, "10.0.0.1", checks=results, period=7)
+        instances = own.among([replace(instance, allocation=one) for one in allocations], count)
         return [one.allocation for one in instances], own.objection(instances, count)
 
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
-    for module in ("checks.own_instances", "jobs.change_log"):
+    for module in ("changes.log", "cluster.freshness", "jobs.history"):
         monkeypatch.setattr(f"nomad_testkit.{module}.time", SimpleNamespace(monotonic=lambda: made.now))
     return made
 
@@ -90,8 +118,9 @@ def test_a_name_stays_the_tests_for_service_gone_until_the_test_ends(world: Worl
 def test_a_found_job_is_followed_once_it_is_changed(world: World) -> None:
     own = world.cluster._own_jobs = OwnJobs()
     world.add("old", JobVersion=0)
+    own.note_found(world.job)
     assert world.look("old")[1] is None
-    own.note_change(world.job)
+    world.update()
     assert world.look("old", "foreign") == (["old", "foreign"], pending("old of version 0 is still registered"))
 
 
@@ -108,16 +137,135 @@ def test_an_allocation_from_before_a_change_counts_after_its_checks_have_run(
     assert world.look("kept", "new")[1] is None
 
 
-def test_a_restart_begins_the_wait_anew_and_so_does_the_next_start(world: World) -> None:
+def test_a_restart_begins_the_wait_anew(world: World) -> None:
     task = world.add("a")["TaskStates"]["t"]
     world.look("a")
     world.now += 100
-    world.job._note_touch("a")
+    world.job.note_verb()
+    assert world.look("a")[1].seconds == 14
+    world.now += 100
     task["State"] = "pending"
     assert world.look("a")[1] == pending("its main task t is pending")
-    world.now += 100
-    task |= {"State": "running", "StartedAt": "2027-01-01T00:03:00Z"}
+
+
+def test_any_action_begins_a_wait_that_ends_with_the_test(world: World) -> None:
+    world.add("a")
+    with not_acting():
+        world.changes.note_action()
+    assert world.look("a")[1] is None
+    world.changes.note_action()
+    world.now += 4
+    assert world.look("a")[1].seconds == 10
+    with asking(fresh=False):
+        assert world.look("a")[1] is None
+    world.changes.begin_test()
+    assert world.look("a")[1] is None
+
+
+def test_an_allocation_that_is_newer_than_the_action_does_not_wait(world: World) -> None:
+    world.changes.note_action()
+    world.job.note_verb(index=0, is_submission=True)
+    world.add("a")
+    assert world.look("a")[1] is None
+    world.now += 1
+    world.changes.note_action()
     assert world.look("a")[1].seconds == 14
+
+
+def test_what_another_thread_does_meanwhile_does_not_put_a_check_off(world: World) -> None:
+    world.add("a")
+    with asking():
+        world.now += 14
+        Context().run(world.changes.note_action)
+        world.other_job()
+        assert world.look("a")[1] is None
+
+
+@pytest.mark.parametrize(
+    ("template", "seconds"),
+    [
+        ({"EmbeddedTmpl": '{{ env "NOMAD_PORT_key" }} {{ .Node }}', "Splay": 5e9}, 14),
+        ({"EmbeddedTmpl": '{{ key "a" }}', "Splay": 5e9}, 24),
+        ({"EmbeddedTmpl": '[[ range nomadService "a" ]]', "LeftDelim": "[[", "Wait": {"Min": 1e9}}, 15),
+        ({"SourcePath": "local/unknown.tpl", "Splay": 5e9, "ChangeMode": "noop"}, 19),
+    ],
+)
+def test_a_template_that_reads_data_reacts_late(world: World, template: dict[str, Any], seconds: int) -> None:
+    world.group["Tasks"][0]["Templates"] = [template]
+    world.add("a")
+    world.changes.note_action()
+    assert world.look("a")[1].seconds == seconds
+
+
+def test_the_wait_begins_once_nomad_has_carried_out_the_verb_of_another_job(world: World) -> None:
+    world.add("a")
+    other = world.other_job()
+    world.now += 30
+    assert world.look("a")[1].seconds == 14
+    other["ClientStatus"] = "running"
+    world.now += 5
+    assert world.look("a")[1].seconds == 14
+    world.now += 14
+    assert world.look("a")[1] is None
+
+
+def test_a_verb_that_nomad_never_carries_out_is_given_up(world: World) -> None:
+    world.add("a")
+    world.other_job()
+    for seconds in (FOLLOW_SECONDS + 1, 14):
+        world.now += seconds
+        objection = world.look("a")[1]
+    assert objection is None
+
+
+def test_a_batch_job_acts_at_its_start_and_at_its_end(world: World) -> None:
+    world.add("a")
+    batch = world.other_job("batch")
+    for status in ("running", "complete"):
+        batch["ClientStatus"] = status
+        assert world.look("a")[1].seconds == 14
+        world.now += 14
+        assert world.look("a")[1] is None
+
+
+def test_an_action_reaches_a_service_that_is_not_the_tests(world: World) -> None:
+    world.service["Name"] = "another"
+    world.changes.note_action()
+    assert world.look("")[1].seconds == 2 + 7  # by Consul's interval
+    group = {"Name": "g", "Tasks": [], "Services": [{"Name": "web", "Checks": [world.check]}]}
+    world.nomad.get.side_effect = None
+    world.nomad.get.return_value = {"TaskGroup": "g", "Job": {"ID": "theirs", "TaskGroups": [group]}}
+    assert world.look("foreign")[1].seconds == 2 + 12  # by its job
+
+
+def test_a_fault_concerns_only_its_hosts_and_agents(world: World) -> None:
+    world.add("a")
+    world.changes.note_action_on(world.clients[1:])
+    world.cut_off("i-2", "consul", "nomad")
+    world.cut_off("i-1", "nomad")
+    assert world.look("a")[1] is None
+    world.changes.note_action_on(world.clients[:1])
+    assert world.look("a")[1].seconds == 14
+
+
+def test_an_instance_that_is_cut_off_is_never_evidence(world: World) -> None:
+    world.add("a")
+    world.cut_off("i-1", "consul")
+    assert isinstance(world.look("a")[1], Unnoticed)
+    with asking(fresh=False):
+        assert world.look("a")[1] is None
+    world.now += NOTICE_SECONDS
+    assert world.look("a")[1] == Pending("a fault has cut off consul on i-1, which the servers have not noticed")
+
+
+def test_the_instance_of_a_lost_allocation_stops_counting_only_under_a_fault(world: World) -> None:
+    allocation = world.add("a", ClientStatus="lost")
+    world.failing = ("'Serf Health Status' is critical",)
+    assert world.look("a")[0] == ["a"]
+    world.cut_off("i-1", "consul")
+    assert world.look("a")[0] == []
+    allocation["ClientStatus"] = "running"
+    assert world.look("a")[0] == ["a"]
 
 
 def test_what_no_check_has_shown_yet_is_no_result(world: World) -> None:
@@ -134,7 +282,7 @@ def test_a_change_has_to_be_carried_out(world: World) -> None:
     assert world.look("a")[1] == pending("the scheduler has not looked at")
     world.nomad.job_evaluations.return_value = []
     second = world.add("b", ClientStatus="pending")
-    assert world.look("a")[1] == pending("b on n is pending; it has no passing instance")
+    assert world.look("a")[1] == pending("b on i-1 is pending; it has no passing instance")
     assert world.look(count=0)[1] == pending("about to register")
     second |= {"DesiredStatus": "stop", "ClientStatus": "running"}
     assert world.look("a", "b", count=2)[1] == pending("being stopped by Nomad, and still registered")
@@ -186,3 +334,19 @@ def test_only_the_wait_for_new_results_outlasts_the_deadline(world: World) -> No
     require(world.cluster, Scripted([Settling("old", seconds=0.0), Ok("")]), within=0)
     with pytest.raises(CheckFailed):
         require(world.cluster, Scripted([Pending("wrong"), Ok("")]), within=0)
+
+
+@pytest.mark.parametrize(("kind", "passes"), [(Settling, True), (Unnoticed, False)])
+def test_the_wait_for_an_action_is_no_part_of_within_but_that_for_a_fault_is(
+    world: World, kind: Any, passes: bool
+) -> None:
+    answers = [kind("old", seconds=9.0), kind("old", seconds=9.0), Pending("wrong"), Pending("wrong"), Ok("")]
+    total = len(answers)
+    deadline = Deadline(25, lambda: 10 * (total - len(answers)))  # each look takes 10 s
+    with nullcontext() if passes else pytest.raises(CheckFailed, match="wrong"):
+        require(world.cluster, Scripted(answers), within=deadline)
+
+
+def test_a_wait_for_evidence_has_an_end(world: World) -> None:
+    with deadlines_within(0), pytest.raises(CheckFailed, match="old"):
+        require(world.cluster, Scripted([Settling("old", seconds=9.0)]))

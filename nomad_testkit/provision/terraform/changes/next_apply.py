@@ -107,7 +107,7 @@ class NextInputs:
 @contextmanager
 def next_apply_of(cluster: Cluster, inputs: NextInputs, within: float, progress: Progress) -> Iterator[NextApply]:
     """Yield an apply whose copy is ready to be planned. The caller handles signals. Raise as `reapply`."""
-    cluster.disturbances.before_change()
+    cluster.changes.before_change()
     run, target, ami = Run.find(cluster.run_id), as_target(cluster.target), inputs.ami
     deadline = Deadline.after(within)
     with _next_folder(run, cluster) as (earlier, scratch):

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.cluster.cluster import Cluster
-from nomad_testkit.cluster.disturbances import changes_hosts
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import (
     UsageError,

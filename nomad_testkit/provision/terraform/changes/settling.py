@@ -79,7 +79,7 @@ def settle(
 
     divisible = [group.name for group in groups if group.instance_ids and group.name in new_names]
     _assign_roles(cluster, example, state, groups, divisible, context, deadline.child(WITHIN))
-    cluster.disturbances.touch(cluster.hosts)  # Terraform stops and starts an instance to change it in place
+    cluster.changes.touch(cluster.hosts)  # Terraform stops and starts an instance to change it in place
 
 
 def _await_groups(watch: RolloutWatch, context: Context, deadline: Deadline, *, allow_quorum_loss: bool) -> None:
