@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from nomad_testkit.agents.agent import AGENTS, RPC_PORTS, AgentName
-from nomad_testkit.checks.per_agent import PerAgentCheck, in_agents, servers_of
-from nomad_testkit.cluster.check import Answer, ClusterView, HostRef, Verdict, ask_every, host_refs, is_shared
+from nomad_testkit.checks.health import need_no_vote
+from nomad_testkit.checks.per_agent import PerAgentCheck, every_server, in_agents, servers_of
+from nomad_testkit.cluster.check import (
+    Answer,
+    ClusterView,
+    HostRef,
+    Unanswered,
+    Verdict,
+    ask_every,
+    host_refs,
+    is_shared,
+)
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, Cause, HostError, WaitTimeout
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, either, wait_until
@@ -28,6 +38,10 @@ class RaftView:
     leader: tuple[Answer[str], ...] = ()
     addresses: Mapping[str, str] = field(default_factory=dict)
     """By instance id, what Raft calls a server, if that is not its private address with the default port."""
+    without_vote: frozenset[str] = frozenset()
+    """The addresses of the peers that have yet to get their vote."""
+    knows_votes: bool = True
+    """False if the token may not read them."""
 
     def address(self, server: HostRef) -> str:
         """Return what its peers should call a server."""
@@ -154,7 +168,28 @@ def _list(some: Sequence[HostRef]) -> str:
     return ", ".join(str(place) for place in some) or "none"
 
 
+def _observe_votes(cluster: ClusterView, view: RaftView) -> RaftView:
+    """Add the peers that need a vote and have none, according to any server (GET /v1/operator/raft/configuration)."""
+
+    def without_vote(host: Host) -> dict[str, str]:
+        peers = host.api(view.agent).get("/v1/operator/raft/configuration", stale="true")["Servers"]
+        return {peer["Node"]: peer["Address"] for peer in peers if not peer["Voter"]}
+
+    try:
+        answers = ask_every(servers_of(cluster, view.agent), without_vote)
+    except Unanswered as error:
+        if not error.refused:
+            raise
+        return replace(view, knows_votes=False)  # the peers themselves need no token
+    peers = {name: address for answer in answers for name, address in answer.value.items()}
+    excepted = need_no_vote(cluster, view.agent, frozenset(peers))
+    return replace(view, without_vote=frozenset(peers[name] for name in peers.keys() - excepted))
+
+
 class _RaftCheck(PerAgentCheck[RaftView]):
+    def _reported_agents(self, cluster: ClusterView) -> Iterable[tuple[Host, AgentName]]:
+        return every_server(cluster, self.agents)
+
     def observe_one(self, cluster: ClusterView, agent: AgentName) -> RaftView:
         return observe_raft(cluster, agent)
 
@@ -162,6 +197,9 @@ class _RaftCheck(PerAgentCheck[RaftView]):
 @dataclass(frozen=True)
 class RaftPeers(_RaftCheck):
     """Every Consul and Nomad server has a leader, and exactly the cluster's `count` servers as Raft peers.
+
+    Each peer needs its vote, with the same exceptions as in AutopilotHealthy. With ACLs, the votes are checked only
+    if the token has ``operator:read``; otherwise the result says so.
 
     >>> require(cluster, RaftPeers(3))  # doctest: +SKIP
     """
@@ -172,6 +210,10 @@ class RaftPeers(_RaftCheck):
     @property
     def wanted(self) -> str:
         return f"exactly the {self.count} servers as Raft peers, {in_agents(self.agents)}, on every server"
+
+    def observe_one(self, cluster: ClusterView, agent: AgentName) -> RaftView:
+        view = super().observe_one(cluster, agent)
+        return _observe_votes(cluster, view) if isinstance(self.judge_one(view), Ok) else view
 
     def judge_one(self, view: RaftView) -> Verdict:
         """Compare each server's peers with the cluster's servers; a split is Broken."""
@@ -184,8 +226,12 @@ class RaftPeers(_RaftCheck):
             return Pending(f"the cluster has {len(view.servers)} {view.agent} servers: {_list(view.servers)}")
         expected = set(view.expected)
         wrong = [answer for answer in view.peers if set(answer.value) != expected]
+        if not wrong and view.without_vote:
+            names = ", ".join(sorted(map(view.name, view.without_vote)))
+            return Pending(f"{view.agent} has {self.count} peers, but {names} without a vote")
         if not wrong:
-            return Ok(f"{view.agent}: {self.count} peers on every server")
+            unchecked = "" if view.knows_votes else "; the token may not read their votes"
+            return Ok(f"{view.agent}: {self.count} peers on every server{unchecked}")
         parts = []
         for answer in wrong:
             missing = sorted(view.name(address) for address in expected - set(answer.value))

@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import recorded
+from recorded_cluster import RecordedCluster, recorded
 from verdicts import broken, everyone, first, pending
 
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, Leader, NotSplit, RaftPeers, raft
@@ -19,6 +19,20 @@ APART = f"{ON_A} sees only itself; {ON_B} sees only itself; {ON_C} sees only its
 SPLIT = Broken(f"consul is split: {APART}; nomad is split: {APART}")
 DIFFERS = f"differs between servers: 1 on {ON_A}; 3 on {ON_B}; 3 on {ON_C}"
 EXPECT = "bootstrap_expect 3 on every server"
+
+
+CONFIGURATION = "/v1/operator/raft/configuration?stale=true"
+
+
+def with_votes(cluster: RecordedCluster, without: str = "") -> RecordedCluster:
+    """The recordings have no Raft configuration."""
+    for agent in cluster.agents:
+        peers = [
+            {"Node": host.instance_id, "Address": host.rpc_address(agent), "Voter": host.instance_id != without}
+            for host in cluster.servers
+        ]
+        cluster.with_answer(agent, CONFIGURATION, {"Servers": peers})
+    return cluster
 
 
 @pytest.fixture(autouse=True)
@@ -50,21 +64,37 @@ def _recordings_do_not_change(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_what_was_recorded(check: Check[Any], recording: str, verdict: object) -> None:
-    assert check.verdict(recorded(recording)) == verdict
+    assert check.verdict(with_votes(recorded(recording))) == verdict
 
 
 @pytest.mark.parametrize("check", [RaftPeers(3), NotSplit()])
 def test_the_peers_of_servers_without_a_leader_are_not_believed(check: Check[Any]) -> None:
     """Each may have been cut off from the others since it learnt of them."""
-    cluster = recorded("healthy").with_answer("consul", "/v1/status/leader", "")
+    cluster = with_votes(recorded("healthy")).with_answer("consul", "/v1/status/leader", "")
     assert check.verdict(cluster) == Pending(
         f"no consul leader on {ON_A}, {ON_B}, {ON_C}, so their peers may be out of date"
     )
 
 
+@pytest.mark.parametrize("agent", ["consul", "nomad"])
+def test_each_peer_needs_its_vote_unless_it_is_a_read_replica(agent: Any) -> None:
+    cluster = with_votes(recorded("healthy"), without=C)
+    assert RaftPeers(3, (agent,)).verdict(cluster) == Pending(f"{agent} has 3 peers, but {C} without a vote")
+    members = [{"Name": C, "Tags": {"read_replica": "1"}}]
+    cluster.with_answer(agent, "/v1/agent/members", members if agent == "consul" else {"Members": members})
+    assert RaftPeers(3, (agent,)).verdict(cluster) == Ok(f"{agent}: 3 peers on every server")
+
+
+def test_votes_that_the_token_may_not_read_are_reported_as_unchecked() -> None:
+    cluster = recorded("healthy")
+    cluster.answers["nomad"][CONFIGURATION] = {"*": {"status": 403, "body": "Permission denied"}}
+    expected = Ok("nomad: 3 peers on every server; the token may not read their votes")
+    assert RaftPeers(3, ("nomad",)).verdict(cluster) == expected
+
+
 def test_peers_that_are_missing_or_of_another_cluster_are_named() -> None:
     check = RaftPeers(3)
-    consul, nomad = check.observe(recorded("healthy"))
+    consul, nomad = check.observe(with_votes(recorded("healthy")))
     known = nomad.peers[0].value
     lagging = replace(nomad, peers=first(nomad.peers, known[:2]))
     assert check.judge((consul, lagging)) == Pending(f"{ON_A} has 2 nomad peers, without {C}")
@@ -78,7 +108,7 @@ def test_peers_that_are_missing_or_of_another_cluster_are_named() -> None:
 
 def test_a_leader_outside_of_the_cluster_or_of_the_peers_and_two_of_them_are_told() -> None:
     check = Leader()
-    consul, nomad = check.observe(recorded("healthy"))
+    consul, nomad = check.observe(with_votes(recorded("healthy")))
     elsewhere = replace(nomad, leader=everyone(nomad.leader, "10.9.9.9:4647"))
     assert check.judge((consul, elsewhere)) == Pending("the nomad leader is 10.9.9.9:4647 (not of this cluster)")
     leader = consul.leader[0].value
@@ -123,7 +153,7 @@ def test_what_is_a_split_whatever_the_overlap_of_peers(peers: tuple[str, ...], l
 
 
 def test_too_few_servers_are_waited_for_only_while_hosts_are_missing() -> None:
-    two = recorded("healthy").only(servers=2)
+    two = with_votes(recorded("healthy")).only(servers=2)
     words = "consul's bootstrap_expect is not the number of servers, 2"
     assert BootstrapExpectAgrees().verdict(two) == broken(words)
     assert BootstrapExpectAgrees().verdict(replace(two, missing_hosts=["2 of 3 hosts run"])) == pending(words)
@@ -139,7 +169,7 @@ def test_broken_outweighs_pending_and_pending_outweighs_ok() -> None:
 
 @pytest.mark.parametrize("check", [RaftPeers(3), NotSplit()])
 def test_a_server_that_made_itself_a_leader_of_one_is_broken_for_both_checks(check: Check[Any]) -> None:
-    cluster = recorded("healthy")
+    cluster = with_votes(recorded("healthy"))
     addresses = [f"{host.private_ip}:8300" for host in cluster.servers]
     for path, others, alone in (
         ("/v1/status/peers", addresses, addresses[-1:]),
