@@ -50,11 +50,11 @@ class ConsulClient(AgentClient, OldConsulClient):
 
     def leader(self) -> str:
         """Return the Raft leader's address and port (GET /v1/status/leader); empty during an election."""
-        return self._ask("/v1/status/leader", str)
+        return self._ask("/v1/status/leader", str, lambda api: api.status.leader())
 
     def peers(self) -> list[str]:
         """List the Raft peers as this server knows them (GET /v1/status/peers)."""
-        return self._ask("/v1/status/peers", lambda peers: list(map(str, peers or ())))
+        return self._ask("/v1/status/peers", lambda peers: list(map(str, peers or ())), lambda api: api.status.peers())
 
     def members(self) -> list[Json]:
         """List the members of this agent's LAN gossip pool (GET /v1/agent/members)."""
@@ -80,21 +80,24 @@ class ConsulClient(AgentClient, OldConsulClient):
         self._session.fetch("PUT", f"/v1/agent/force-leave/{in_path(node)}", params={"prune": ""})
 
     # -- catalog and health
+    # The library returns (index, body). It would write ?stale=1 and ?passing=1, but users' acceptances contain the URLs
+    # of errors, so the session adds these two parameters.
 
     def services(self, *, stale: bool = False) -> dict[str, list[str]]:
         """List the registered services with their tags (GET /v1/catalog/services).
 
         With `stale` this server answers itself; otherwise it forwards the question to the leader.
         """
-        return {str(name): list(tags) for name, tags in self._read("/v1/catalog/services", stale=stale).items()}
+        services = self._read(lambda api: api.catalog.services()[1], stale=stale)
+        return {str(name): list(tags) for name, tags in services.items()}
 
     def nodes(self, *, stale: bool = False) -> list[Json]:
         """List the registered nodes (GET /v1/catalog/nodes)."""
-        return list(self._read("/v1/catalog/nodes", stale=stale))
+        return list(self._read(lambda api: api.catalog.nodes()[1], stale=stale))
 
     def node(self, name: str, *, stale: bool = False) -> Json | None:
         """Return a node with its services (GET /v1/catalog/node/:node); None if there is no such node."""
-        node = self._read(f"/v1/catalog/node/{in_path(name)}", stale=stale)
+        node = self._read(lambda api: api.catalog.node(in_path(name))[1], stale=stale)
         return None if node is None else dict(node)
 
     def health(self, service: str, *, passing: bool = False, stale: bool = False) -> list[Json]:
@@ -103,7 +106,7 @@ class ConsulClient(AgentClient, OldConsulClient):
         `passing` omits instances with a check that does not pass.
         """
         params = {"passing": "true"} if passing else {}
-        return list(self._read(f"/v1/health/service/{in_path(service)}", params, stale=stale))
+        return list(self._read(lambda api: api.health.service(in_path(service))[1], params, stale=stale))
 
     # -- key/value store
 

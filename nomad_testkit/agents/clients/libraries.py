@@ -1,16 +1,85 @@
-"""The clients of python-nomad and python-consul2 over our own session, for calls that ours lack."""
+"""python-nomad and python-consul2 over our own session: for our clients' methods, and as their `raw` for users."""
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable, Iterable, Mapping
+from copy import copy
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
 from warnings import catch_warnings, simplefilter
 
 import consul.base
 import consul.std
 import nomad
+import requests
 from nomad.api.base import Requester
+from nomad.api.exceptions import URLNotFoundNomadException
 
-from nomad_testkit.agents.clients.session import AgentSession
+if TYPE_CHECKING:
+    from nomad_testkit.agents.clients.session import AgentSession, LibraryCall
+
+
+def call_library(
+    session: AgentSession,
+    call: LibraryCall,
+    *,
+    params: Mapping[str, str] | None = None,
+    check: Callable[[requests.Response], None] = lambda _: None,
+    **options: Any,
+) -> Any:
+    """Pass the agent's library to `call`, and return its result with zero values. Raises AgentApiError.
+
+    The library builds the request and parses the response. `session.fetch` sends it, with `options` and the further
+    `params`. `check` sees the response first, since the libraries return neither its status nor its headers.
+    """
+    responses: list[requests.Response] = []
+
+    def send(method: str, path: str, given: Mapping[str, Any], body: Any = None) -> requests.Response:
+        response = session.fetch(method, path, params={**given, **(params or {})}, json=body, **options)
+        check(response)
+        responses.append(response)
+        return response
+
+    # Building the few parts takes microseconds, and then a call shares nothing with other threads or with `raw`.
+    library = _nomad_parts(send) if session.agent == "nomad" else _consul_parts(session, send)
+    try:
+        result = call(library)
+    except URLNotFoundNomadException:  # `options` and `check` have accepted this status
+        return None
+    except (ValueError, consul.ConsulException):
+        if responses:
+            session.decode(responses[-1])  # raises our error for a body that is not JSON
+        raise
+    return session.with_zero_values(responses[-1], result)
+
+
+def _nomad_parts(send: Callable[..., requests.Response]) -> Any:
+    """Return the parts of python-nomad's client that we call; unlike the whole, they do not read the environment."""
+    # The session's time-outs, TLS settings and redirects apply, instead of the library's.
+    session = SimpleNamespace(
+        get=lambda url, params, **_: send("GET", url, params),
+        post=lambda url, params, json, **_: send("POST", url, params, json),
+    )
+    settings = {"address": "", "session": session}  # without an address, a URL is a path
+    return SimpleNamespace(
+        status=nomad.api.Status(**settings), jobs=nomad.api.Jobs(**settings), job=nomad.api.Job(**settings)
+    )
+
+
+def _consul_parts(session: AgentSession, send: Callable[..., requests.Response]) -> Any:
+    """Return python-consul2's client with the parts that we call."""
+    return _Consul(session, _CallHttp(send), ("Catalog", "Health", "Status"))
+
+
+class _CallHttp(consul.std.HTTPClient):  # type: ignore[misc]
+    """Sends a path as it is: the library's own quoting would leave the slashes of a name, so callers quote names."""
+
+    def __init__(self, send: Callable[..., requests.Response]) -> None:
+        self._send = send
+
+    def get(self, callback: Callable[[Any], Any], path: str, params: Any = None, **_: Any) -> Any:
+        response = self._send("GET", path, dict(params or ()))
+        return callback(self.response(copy(response)))  # it overwrites the encoding, which our errors use
 
 
 def python_nomad(session: AgentSession) -> Any:
@@ -39,7 +108,11 @@ def _forget_environment(client: Any) -> None:
 
 def python_consul2(session: AgentSession) -> Any:
     """Return python-consul2's client."""
-    return _Consul(session)
+    with catch_warnings():
+        simplefilter("ignore", DeprecationWarning)  # of two parts, even if they are not used
+        made = _Consul(session, _Http(session), _Consul.PARTS)
+    made.discovery_chain = made.discoverychain
+    return made
 
 
 class _Http(consul.std.HTTPClient):  # type: ignore[misc]
@@ -58,21 +131,18 @@ class _Consul(consul.std.Consul):  # type: ignore[misc]
     that it cannot split. The package py-consul has the same module: installed after python-consul2, it replaces it.
     """
 
-    _PARTS = (
+    PARTS = (
         *("ACL", "Agent", "Catalog", "Config", "Connect", "Coordinate", "DiscoveryChain", "Event", "Health", "KV"),
         *("Operator", "Query", "Session", "Snapshot", "Status", "Txn"),
     )
 
-    def __init__(self, session: AgentSession) -> None:
+    def __init__(self, session: AgentSession, http: Any, parts: Iterable[str]) -> None:
         # Our token is a header of the session.
         self.token = self.dc = None
         self.consistency = "default"
         self.scheme = session.address.partition(":")[0]
-        self.http = _Http(session)
-        with catch_warnings():
-            simplefilter("ignore", DeprecationWarning)  # of two parts, even if they are not used
-            for part in self._PARTS:
-                # Nested in python-consul2's class, beside py-consul's.
-                made = getattr(consul.base.Consul, part, None) or getattr(consul.base, part)
-                setattr(self, part.lower(), made(self))
-        self.discovery_chain = self.discoverychain
+        self.http = http
+        for part in parts:
+            # Nested in python-consul2's class, beside py-consul's.
+            made = getattr(consul.base.Consul, part, None) or getattr(consul.base, part)
+            setattr(self, part.lower(), made(self))

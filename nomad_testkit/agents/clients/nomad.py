@@ -122,11 +122,12 @@ class NomadClient(AgentClient, OldNomadClient):
         Empty during an election. Without ?stale, a server forwards the question to the leader; if there is none, it
         answers with an error after some seconds.
         """
-        return str(self._session.get_json("/v1/status/leader", self.stale) or "")
+        return str(self._call(lambda api: api.status.leader.get_leader(), params=self.stale) or "")
 
     def peers(self) -> list[str]:
         """List the Raft peers as this server knows them (GET /v1/status/peers?stale)."""
-        return [str(peer) for peer in self._session.get_json("/v1/status/peers", self.stale) or []]
+        peers = self._call(lambda api: api.status.peers.get_peers(), params=self.stale)
+        return [str(peer) for peer in peers or []]
 
     def members(self) -> list[Json]:
         """List the servers in this agent's gossip pool, or only those of the region that it was given.
@@ -182,8 +183,9 @@ class NomadClient(AgentClient, OldNomadClient):
         With `only_new`, Nomad refuses to replace a job with the same id.
         """
         condition = {"EnforceIndex": True, "JobModifyIndex": 0} if only_new else {}
+        body = {"Job": dict(job), **condition}
         try:
-            return self._send("POST", "/v1/jobs", json={"Job": dict(job), **condition})
+            return dict(self._call(lambda api: api.jobs.register_job(body), timeout=SENDING_TIMEOUT))
         except AgentApiError as error:
             hint = meant_attributes(error.message)  # refused since 1.11.2; older ones never place such a job
             if "No path to region" in error.message:
@@ -226,28 +228,28 @@ class NomadClient(AgentClient, OldNomadClient):
 
     def job(self, job_id: str, *, stale: bool = False) -> Json:
         """Return a job in its JSON form (GET /v1/job/:id)."""
-        return dict(self._read(f"/v1/job/{in_path(job_id)}", stale=stale))
+        return dict(self._read(lambda api: api.job.get_job(in_path(job_id)), stale=stale))
 
     def find_job(self, job_id: str) -> Json | None:
         """Return a job in its JSON form, or None if there is no such job (GET /v1/job/:id)."""
-        job: Json | None = self._read(f"/v1/job/{in_path(job_id)}", optional=True)
+        job: Json | None = self._read(lambda api: api.job.get_job(in_path(job_id)), optional=True)
         return job
 
     def job_versions(self, job_id: str) -> list[Json]:
         """List the versions that Nomad keeps of a job (GET /v1/job/:id/versions)."""
-        return list(self._read(f"/v1/job/{in_path(job_id)}/versions")["Versions"])
+        return list(self._read(lambda api: api.job.get_versions(in_path(job_id)))["Versions"])
 
     def job_evaluations(self, job_id: str, *, stale: bool = False) -> list[Json]:
         """List a job's evaluations (GET /v1/job/:id/evaluations); empty for a job that does not exist."""
-        return list(self._read(f"/v1/job/{in_path(job_id)}/evaluations", stale=stale))
+        return list(self._read(lambda api: api.job.get_evaluations(in_path(job_id)), stale=stale))
 
     def job_allocations(self, job_id: str, *, stale: bool = False) -> list[Json]:
         """List a job's allocations (GET /v1/job/:id/allocations); empty for a job that does not exist."""
-        return list(self._read(f"/v1/job/{in_path(job_id)}/allocations", {"all": "true"}, stale=stale))
+        return list(self._read(lambda api: api.job.get_allocations(in_path(job_id), all_="true"), stale=stale))
 
     def job_deployments(self, job_id: str, *, stale: bool = False) -> list[Json]:
         """List a job's deployments (GET /v1/job/:id/deployments)."""
-        return list(self._read(f"/v1/job/{in_path(job_id)}/deployments", stale=stale))
+        return list(self._read(lambda api: api.job.get_deployments(in_path(job_id)), stale=stale))
 
     # -- variables
 
@@ -314,6 +316,8 @@ class NomadClient(AgentClient, OldNomadClient):
                 output = next(one for one in outputs if b"\n" in one.stdout or one.status is not None)
         except TimeoutError as late:
             raise AgentApiError(self.product, self.address, 408, f"{late}, and printed no line") from None
+        finally:
+            self._session.after_write()  # its request is a GET
         if output.status and not output.stdout:
             where, stderr = f"task {task} of allocation {alloc_id[:8]}", output.stderr.decode(errors="replace")
             raise CommandFailed(where, redact(shlex.join(command)), output.status, "", redact(stderr))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any, ClassVar, Protocol, TypeVar
 from urllib.parse import quote, urlsplit
 
@@ -21,6 +22,8 @@ from nomad_testkit.errors import AgentApiError, root_cause
 from nomad_testkit.wait import Deadline
 
 T = TypeVar("T")
+LibraryCall = Callable[[Any], Any]
+"""Calls one method of the client of python-nomad or python-consul2 that it is given, and returns the body."""
 
 CONNECT_TIMEOUT = 3.0
 READ_TIMEOUT = 10.0
@@ -47,8 +50,8 @@ class Guard(Protocol):
 class AgentSession(requests.Session):
     """A requests session with time-outs and with TLS settings that neither callers nor the environment override.
 
-    `request` raises the errors of requests, as python-nomad and python-consul2 expect; `fetch` and `get_json` are for
-    our own calls and raise AgentApiError.
+    `request` raises the errors of requests, as the libraries expect behind a client's `raw`; `fetch` and `get_json` are
+    for the clients' methods and raise AgentApiError.
     """
 
     def __init__(
@@ -166,6 +169,10 @@ class AgentSession(requests.Session):
         except ValueError as error:
             message = f"expected JSON, found {response.text[:200]!r}"
             raise AgentApiError(self.agent, response.url, response.status_code, message) from error
+        return self.with_zero_values(response, body)
+
+    def with_zero_values(self, response: requests.Response, body: Any) -> Any:
+        """Complete the parsed body of a response by its struct."""
         if response.request.method != "GET":
             return body
         return with_zero_values(self.agent, urlsplit(response.url).path, body)
@@ -223,33 +230,53 @@ class AgentClient:
         """Send JSON to any path and return the response; `token` replaces this client's; an empty one is none."""
         return self._session.fetch(method, path, json=body, token=token)
 
+    def _call(self, call: LibraryCall, **options: Any) -> Any:
+        """Send one request through the agent's library; `options` are those of `call_library`."""
+        from nomad_testkit.agents.clients.libraries import call_library  # slow to import
+
+        return call_library(self._session, call, **options)
+
     def _read(
-        self, path: str, params: Mapping[str, Any] | None = None, *, stale: bool = False, optional: bool = False
+        self,
+        source: str | LibraryCall,
+        params: Mapping[str, Any] | None = None,
+        *,
+        stale: bool = False,
+        optional: bool = False,
     ) -> Any:
-        """Read state that the servers replicate; with `optional`, None if it does not exist.
+        """Read state that the servers replicate, by a path or a library; with `optional`, None if it does not exist.
 
         With `stale` this server answers from its own state. If it knows no leader, which the header
         ``X-Nomad-Knownleader`` or ``X-Consul-Knownleader`` says, that state may be long out of date, and an
         AgentApiError is raised.
         """
         params = {**(params or {}), **(self.stale if stale else {})}
-        response = self._session.fetch("GET", path, params=params, accept=(404,))
+        check = partial(self._check_read, stale=stale, optional=optional)
+        if callable(source):
+            return self._call(source, params=params, accept=(404,), check=check)
+        response = self._session.fetch("GET", source, params=params, accept=(404,))
+        check(response)
+        return None if response.status_code == 404 else self._session.decode(response)
+
+    def _check_read(self, response: requests.Response, *, stale: bool, optional: bool) -> None:
         if (index := f"x-{self.product}-index") not in response.headers:
             why = f"the answer lacks {index!r}" if response.ok else response.text.strip()
             raise self._doubt(response.url, response.status_code, why)
         if response.status_code == 404:
             if optional:
-                return None
+                return
             raise AgentApiError(self.product, response.url, response.status_code, response.text)
         if stale and response.headers.get(f"X-{self.product}-Knownleader", "true") != "true":
             why = "it knows no leader, so its answer may be out of date"
             raise AgentApiError(self.product, response.url, response.status_code, why)
-        return self._session.decode(response)
 
-    def _ask(self, path: str, read: Callable[[Any], T]) -> T:
-        """Read an answer that every agent has; any other form is that of another program on its port."""
+    def _ask(self, path: str, read: Callable[[Any], T], call: LibraryCall | None = None) -> T:
+        """Read an answer that every agent has; any other form is that of another program on its port.
+
+        With `call`, the library requests the path.
+        """
         try:
-            return read(self._session.get_json(path))
+            return read(self._call(call) if call else self._session.get_json(path))
         except AgentApiError as error:
             if error.status != 404:
                 raise
