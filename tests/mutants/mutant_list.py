@@ -167,7 +167,9 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("_differing", "len(values) > 1", "len(values) > 2"),
         ("AdvertisedAddresses.judge", "if not claims:", "if False:"),
     ],
-    ("agents/clients/session.py", "clients_agents"): [("AgentClient._read", '"true") != "true"', '"true") == "0"')],
+    ("agents/clients/session.py", "clients_agents"): [
+        ("AgentClient._check_read", '"true") != "true"', '"true") == "0"')
+    ],
     # Refused before anything is made
     ("provision/tag_in_use.py", "tag_in_use"): [
         ("", '"stopping", "stopped")', ")"),
