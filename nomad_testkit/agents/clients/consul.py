@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Any, ClassVar, Literal
 from urllib.parse import quote
 
-from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, in_path
+from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, LibraryCall, in_path
 from nomad_testkit.errors import UsageError
 from nomad_testkit.old_names import OldConsulClient
 
@@ -36,6 +36,11 @@ class ConsulClient(AgentClient, OldConsulClient):
         from nomad_testkit.agents.clients.libraries import python_consul2
 
         return python_consul2(self._session)
+
+    def _call(self, call: LibraryCall, **options: Any) -> Any:
+        from nomad_testkit.agents.clients.libraries import call_library, consul_parts  # slow to import
+
+        return call_library(self._session, consul_parts, call, **options)
 
     def writable(self, resources: Sequence[tuple[str, str]], *, token: str | None = None) -> list[tuple[str, str]]:
         """Select the resources, such as ``("key", "app/")``, that this client or a `token` may write.

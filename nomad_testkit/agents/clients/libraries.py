@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from copy import copy
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from warnings import catch_warnings, simplefilter
 
 import consul.base
@@ -15,19 +15,22 @@ import requests
 from nomad.api.base import Requester
 from nomad.api.exceptions import URLNotFoundNomadException
 
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.session import AgentSession, LibraryCall
+from nomad_testkit.agents.clients.session import AgentSession, LibraryCall
+
+Send = Callable[..., requests.Response]
+"""Sends a library's request: its method, path and parameters, and perhaps a JSON body."""
 
 
 def call_library(
     session: AgentSession,
+    parts: Callable[[Send], Any],
     call: LibraryCall,
     *,
     params: Mapping[str, str] | None = None,
     check: Callable[[requests.Response], None] = lambda _: None,
     **options: Any,
 ) -> Any:
-    """Pass the agent's library to `call`, and return its result with zero values. Raises AgentApiError.
+    """Pass a library's `parts` to `call`, and return its result with zero values. Raises AgentApiError.
 
     The library builds the request and parses the response. `session.fetch` sends it, with `options` and the further
     `params`. `check` sees the response first, since the libraries return neither its status nor its headers.
@@ -41,7 +44,7 @@ def call_library(
         return response
 
     # Building the few parts takes microseconds, and then a call shares nothing with other threads or with `raw`.
-    library = _nomad_parts(send) if session.agent == "nomad" else _consul_parts(session, send)
+    library = parts(send)
     try:
         result = call(library)
     except URLNotFoundNomadException:  # `options` and `check` have accepted this status
@@ -53,7 +56,7 @@ def call_library(
     return session.with_zero_values(responses[-1], result)
 
 
-def _nomad_parts(send: Callable[..., requests.Response]) -> Any:
+def nomad_parts(send: Send) -> Any:
     """Return the parts of python-nomad's client that we call; unlike the whole, they do not read the environment."""
     # The session's time-outs, TLS settings and redirects apply, instead of the library's.
     session = SimpleNamespace(
@@ -66,15 +69,15 @@ def _nomad_parts(send: Callable[..., requests.Response]) -> Any:
     )
 
 
-def _consul_parts(session: AgentSession, send: Callable[..., requests.Response]) -> Any:
+def consul_parts(send: Send) -> Any:
     """Return python-consul2's client with the parts that we call."""
-    return _Consul(session, _CallHttp(send), ("Catalog", "Health", "Status"))
+    return _Consul(_CallHttp(send), ("Catalog", "Health", "Status"))
 
 
 class _CallHttp(consul.std.HTTPClient):  # type: ignore[misc]
     """Sends a path as it is: the library's own quoting would leave the slashes of a name, so callers quote names."""
 
-    def __init__(self, send: Callable[..., requests.Response]) -> None:
+    def __init__(self, send: Send) -> None:
         self._send = send
 
     def get(self, callback: Callable[[Any], Any], path: str, params: Any = None, **_: Any) -> Any:
@@ -110,7 +113,8 @@ def python_consul2(session: AgentSession) -> Any:
     """Return python-consul2's client."""
     with catch_warnings():
         simplefilter("ignore", DeprecationWarning)  # of two parts, even if they are not used
-        made = _Consul(session, _Http(session), _Consul.PARTS)
+        made = _Consul(_Http(session), _Consul.PARTS)
+    made.scheme = session.address.partition(":")[0]
     made.discovery_chain = made.discoverychain
     return made
 
@@ -136,11 +140,10 @@ class _Consul(consul.std.Consul):  # type: ignore[misc]
         *("Operator", "Query", "Session", "Snapshot", "Status", "Txn"),
     )
 
-    def __init__(self, session: AgentSession, http: Any, parts: Iterable[str]) -> None:
+    def __init__(self, http: Any, parts: Iterable[str]) -> None:
         # Our token is a header of the session.
         self.token = self.dc = None
         self.consistency = "default"
-        self.scheme = session.address.partition(":")[0]
         self.http = http
         for part in parts:
             # Nested in python-consul2's class, beside py-consul's.

@@ -13,7 +13,7 @@ from urllib.parse import quote
 from nomad_testkit.agents.clients.frames import data_of_frames
 from nomad_testkit.agents.clients.references import meant_attributes
 from nomad_testkit.agents.clients.remote_exec import Output, run_in_task
-from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, in_path
+from nomad_testkit.agents.clients.session import TOKEN_HEADERS, AgentClient, LibraryCall, in_path
 from nomad_testkit.errors import AgentApiError, CommandFailed
 from nomad_testkit.old_names import OldNomadClient
 from nomad_testkit.redaction import redact
@@ -93,6 +93,11 @@ class NomadClient(AgentClient, OldNomadClient):
         from nomad_testkit.agents.clients.libraries import python_nomad
 
         return python_nomad(self._session)
+
+    def _call(self, call: LibraryCall, **options: Any) -> Any:
+        from nomad_testkit.agents.clients.libraries import call_library, nomad_parts  # slow to import
+
+        return call_library(self._session, nomad_parts, call, **options)
 
     def in_namespace(self, name: str) -> NomadClient:
         """Return a client of the same agent for the jobs of another namespace than ``default``; closed with this one.

@@ -232,9 +232,7 @@ class AgentClient:
 
     def _call(self, call: LibraryCall, **options: Any) -> Any:
         """Send one request through the agent's library; `options` are those of `call_library`."""
-        from nomad_testkit.agents.clients.libraries import call_library  # slow to import
-
-        return call_library(self._session, call, **options)
+        raise NotImplementedError
 
     def _read(
         self,
