@@ -8,14 +8,17 @@ from types import SimpleNamespace
 from typing import Any
 from warnings import catch_warnings, simplefilter
 
-import consul.base
-import consul.std
-import nomad
 import requests
-from nomad.api.base import Requester
-from nomad.api.exceptions import URLNotFoundNomadException
 
 from nomad_testkit.agents.clients.session import AgentSession, LibraryCall
+from nomad_testkit.agents.clients.shadowing import unshadowed
+
+with unshadowed("consul", "std.py"), unshadowed("nomad", "api/base.py"):
+    import consul.base
+    import consul.std
+    import nomad
+    from nomad.api.base import Requester
+    from nomad.api.exceptions import URLNotFoundNomadException
 
 Send = Callable[..., requests.Response]
 """Sends a library's request: its method, path and parameters, and perhaps a JSON body."""

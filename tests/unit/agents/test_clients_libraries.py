@@ -1,11 +1,15 @@
 """The clients' methods that call python-nomad and python-consul2: their requests, results and errors."""
 
 import json
+import os
+import subprocess
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock, create_autospec
 
@@ -292,3 +296,20 @@ def test_exec_output_reports_a_write(connect: Any, monkeypatch: pytest.MonkeyPat
     with suppress(AgentApiError):
         client.exec_output("a1", "task", ["true"])
     written.assert_called_once_with()
+
+
+@pytest.mark.parametrize("imports_first", ["import consul, nomad", ""])
+def test_a_users_modules_may_have_the_names_of_the_libraries(tmp_path: Path, imports_first: str) -> None:
+    (tmp_path / "consul.py").write_text("MINE = True")
+    (tmp_path / "nomad").mkdir()
+    (tmp_path / "nomad" / "__init__.py").write_text("MINE = True")
+    program = f"""
+{imports_first}
+from recorded_cluster import recorded
+server = recorded("healthy").servers[0]
+assert server.consul.leader() and server.nomad.leader() and server.nomad.raw.status.peers.get_peers
+import consul, nomad
+assert consul.MINE and nomad.MINE
+"""
+    path = os.pathsep.join([str(tmp_path), *sys.path])
+    subprocess.run([sys.executable, "-c", program], env=os.environ | {"PYTHONPATH": path}, check=True)
