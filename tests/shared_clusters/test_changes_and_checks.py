@@ -1,4 +1,4 @@
-"""Every verb that changes a job, against every check of jobs and services, with both service providers.
+"""Every verb of a job, every other action and the faults, against the checks of jobs and services of both providers.
 
 A case asks all checks from the moment at which its verb returns. None that should fail may pass even once. `require`
 is not used, since its watch for crashes would make up for a check that passes too early.
@@ -14,11 +14,15 @@ import pytest
 from eventually import SECONDS, eventually
 
 from nomad_testkit import Allocation, Cluster, Job, wait_until
+from nomad_testkit.changes.log import not_acting
 from nomad_testkit.checks import (
     AllocationsRunning,
     BatchCompleted,
     Check,
     DeploymentSucceeds,
+    Leader,
+    NodesReady,
+    NoFailedMembers,
     Ok,
     Pending,
     Registered,
@@ -30,6 +34,8 @@ from nomad_testkit.checks import (
     Spread,
 )
 from nomad_testkit.cluster.check import Settling, seen_in, verdicts
+from nomad_testkit.cluster.freshness import Unnoticed
+from nomad_testkit.faults import Faults
 
 pytestmark = pytest.mark.nomad_topology("colocated", "encrypted")
 
@@ -66,6 +72,11 @@ GROUP = """
       driver = "raw_exec"
       config { command = var.program }
       env { RELEASE = var.release }
+      template {
+        data        = var.template
+        destination = "local/setting"
+        splay       = "0s"
+      }
       resources {
         cpu    = 20
         memory = 64
@@ -81,14 +92,50 @@ variable "canary" { default = 0 }
 variable "port" { default = "http" }
 variable "tag" { default = "a" }
 variable "release" { default = "1" }
+variable "template" { default = "constant" }
 """
 SERVES = """#!/bin/sh
+echo $$ >>"$0.pids"
 trap : HUP
 trap 'kill $server' USR1
 trap 'exit $(cat "$0.status")' USR2
 python3 -m http.server "$NOMAD_PORT_http" &
 server=$!
 while :; do sleep 1 & wait $!; done
+"""
+OBEYS = """#!/usr/bin/env python3
+import http.server, os, socketserver, time
+class Page(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.server.order = self.path
+server = socketserver.TCPServer(("", int(os.environ["NOMAD_PORT_http"])), Page)
+server.order = "/sound"
+while server.order == "/sound":
+    server.handle_request()
+server.server_close()
+time.sleep(1000 if server.order == "/deaf" else 0)
+raise SystemExit(1)
+"""
+OTHER_JOB = """
+variable "script" {}
+job "other" {
+  type = "TYPE"
+  group "g" {
+    task "t" {
+      driver = "raw_exec"
+      config {
+        command = "/bin/sh"
+        args    = ["-c", var.script]
+      }
+      resources {
+        cpu    = 20
+        memory = 32
+      }
+    }
+  }
+}
 """
 SOUND, DEAF, DEAD = "sound", "deaf", "dead"
 """After the change, a task works, runs without listening, or does not run."""
@@ -126,6 +173,16 @@ class Case:
             for host in self.cluster.nomad_clients:
                 host.run(f"rm {self.program}")
 
+    @property
+    def strike(self) -> str:
+        """The command that decides the fate of the running tasks on a host."""
+        signal = {SOUND: "HUP", DEAF: "USR1", DEAD: "KILL"}[self.outcome]
+        return f"kill -{signal} $(cat {self.program}.pids) || true"
+
+    def other_job(self, kind: str, script: str) -> Job:
+        submission = self.cluster.submitted(OTHER_JOB.replace("TYPE", kind), may_crash=True, script=script)
+        return self.blocks.enter_context(submission)
+
     def submit(self, head: str = "", **variables: Any) -> Job:
         given = {"service": self.name, "program": self.program, **variables}
         return self.blocks.enter_context(self.cluster.submitted(job_text(head), may_crash=True, **given))
@@ -145,7 +202,7 @@ def case(nomad_cluster: Cluster, outcome: str) -> Iterator[Case]:
         made.write("", SERVES)
         yield made
     for host in nomad_cluster.nomad_clients:
-        host.run(f"rm -f {made.program}*")
+        host.run(f"rm -f {made.program}*", sudo=True)
 
 
 def update(case: Case) -> Job:
@@ -228,8 +285,83 @@ def stop_job(case: Case) -> Job:
     return job
 
 
-KEEP_THEIR_DEPLOYMENT = (restart, signal, stop_allocation)
-IN_CI = {(update_in_place, SOUND), (update, DEAF), (signal, DEAF), (restart, DEAD)}
+def run_in_task(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    for allocation in {one["NodeID"]: one for one in job.running()}.values():
+        # A moment later, since Nomad would not report the end of a command whose task dies.
+        allocation.run(f"(sleep 0.2; {case.strike}) >/dev/null 2>&1 &")
+    return job
+
+
+def run_on_host(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    for host in case.cluster.nomad_clients:
+        host.run(case.strike, sudo=True)
+    return job
+
+
+def fetch(case: Case) -> Job:
+    case.write("", OBEYS)
+    job = case.healthy(case.submit())
+    for allocation in job.running():
+        allocation.fetch(case.outcome, port="http")
+    return job
+
+
+def put_key(case: Case) -> Job:
+    job = case.healthy(case.submit(template=f'{{{{ keyOrDefault "{case.name}" "" }}}}'))
+    with not_acting():  # so that only the write can make the checks wait
+        case.spoil()
+    case.blocks.callback(case.cluster.consul.delete_key, case.name)
+    case.cluster.consul.put_key(case.name, "new")
+    return job
+
+
+def put_variable(case: Case) -> Job:
+    job = case.healthy(case.submit(template='{{ nomadVarExists (print "nomad/jobs/" (env "NOMAD_JOB_ID")) }}'))
+    with not_acting():
+        case.spoil()
+    case.blocks.callback(case.cluster.nomad.delete_variable, f"nomad/jobs/{job.id}")
+    case.cluster.nomad.put_variable(f"nomad/jobs/{job.id}", {"setting": "new"})
+    return job
+
+
+def register_with_python_nomad(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    spec = job.nomad.job(job.id)
+    for group in spec["TaskGroups"]:
+        [service], port = group["Services"], "http" if case.outcome == SOUND else "closed"
+        service["Tags"], service["PortLabel"], service["Checks"][0]["PortLabel"] = ["b"], port, port
+    job.nomad.raw.jobs.register_job({"Job": spec})
+    return case.cluster.job(job.id, may_crash=True)
+
+
+def run_batch_job(case: Case) -> Job:
+    job = case.healthy(case.submit())
+    case.other_job("sysbatch", case.strike)
+    return job
+
+
+def update_other_job(case: Case) -> Job:
+    """Its old version takes longer to stop than a health check takes to fail."""
+    other = case.other_job("system", "trap 'sleep 4; exit' INT TERM; while :; do sleep 1 & wait $!; done")
+    case.cluster.require(AllocationsRunning(other), within=SECONDS)
+    job = case.healthy(case.submit())
+    other.update(script=f"{case.strike}; exec sleep 1000")
+    return job
+
+
+def stop_other_job(case: Case) -> Job:
+    other = case.other_job("system", f"trap '{case.strike}; exit' INT TERM; while :; do sleep 1 & wait $!; done")
+    case.cluster.require(AllocationsRunning(other), within=SECONDS)
+    job = case.healthy(case.submit())
+    other.stop()
+    return job
+
+
+ACTIONS = (run_in_task, run_on_host, fetch, put_variable, run_batch_job, update_other_job, stop_other_job)
+KEEP_THEIR_DEPLOYMENT = (restart, signal, stop_allocation, *ACTIONS)
+IN_CI = {(update_in_place, SOUND), (update, DEAF), (signal, DEAF), (restart, DEAD), (fetch, DEAF), (put_variable, DEAD)}
 ROWS = [
     *(
         (verb, outcome)
@@ -238,6 +370,7 @@ ROWS = [
     ),
     *((verb, outcome) for verb in KEEP_THEIR_DEPLOYMENT for outcome in (SOUND, DEAF, DEAD)),
     *((update_in_place, SOUND), (update_in_place, DEAF), (stop_job, DEAD)),
+    *((register_with_python_nomad, SOUND), (register_with_python_nomad, DEAF)),
 ]
 
 
@@ -252,7 +385,7 @@ def expected(case: Case, verb: Callable[[Case], Job], job: Job) -> dict[Check[An
     if "consul" in case.changed:
         table[Registered(f"{case.name}-consul", count)] = serves
     if verb is not dispatch:
-        table[DeploymentSucceeds(job)] = serves or verb in KEEP_THEIR_DEPLOYMENT
+        table[DeploymentSucceeds(job)] = serves or verb in (*KEEP_THEIR_DEPLOYMENT, put_key)
     for name in (f"{case.name}-{provider}" for provider in case.changed):
         services = (ServiceHealthy(name, count), ServiceHealthy(name), ServiceResolves(name), ServiceReachable(name))
         table |= dict.fromkeys(services, serves)
@@ -286,7 +419,7 @@ def judge_all(cluster: Cluster, table: dict[Check[Any], bool], is_over: Callable
         passed.update(check for check, verdict in answers.items() if isinstance(verdict, Ok))
         assert not [f"{check}: {seen_in(answers[check])}" for check in passed if not table[check]]
         left = [check for check in asked if check not in passed]
-        awaited = [check for check in left if table[check] or isinstance(answers[check], Settling)]
+        awaited = [check for check in left if table[check] or isinstance(answers[check], Settling | Unnoticed)]
         if awaited or not was_over:
             return Pending("; ".join(f"{check}: {seen_in(answers[check])}" for check in awaited))
         return Ok(None)
@@ -300,6 +433,45 @@ def judge_all(cluster: Cluster, table: dict[Check[Any], bool], is_over: Callable
 def test_checks_judge_a_job_as_it_is_after_a_change(case: Case, verb: Callable[[Case], Job]) -> None:
     job = verb(case)
     judge_all(case.cluster, expected(case, verb, job), lambda: has_taken_effect(case, job))
+
+
+@pytest.mark.extensive
+@pytest.mark.nomad_topology("colocated")  # with ACLs, tasks may not read keys
+@pytest.mark.parametrize("outcome", [SOUND, DEAF, DEAD])
+def test_checks_judge_a_job_as_it_is_after_a_new_key(case: Case) -> None:
+    job = put_key(case)
+    judge_all(case.cluster, expected(case, put_key, job), lambda: has_taken_effect(case, job))
+
+
+FAULTS: dict[str, tuple[Callable[..., Any], tuple[str, ...]]] = {
+    "kill consul": (lambda faults, *hosts: faults.kill("consul", *hosts), ("consul",)),
+    "freeze consul": (lambda faults, *hosts: faults.freeze("consul", *hosts), ("consul",)),
+    "kill nomad": (lambda faults, *hosts: faults.kill("nomad", *hosts), ("nomad",)),
+    "freeze nomad": (lambda faults, *hosts: faults.freeze("nomad", *hosts), ("nomad",)),
+    "isolate": (Faults.isolate, PROVIDERS),
+    "lose all": (lambda faults, *hosts: faults.lose(1, *hosts), PROVIDERS),
+    "delay": (lambda faults, *hosts: faults.delay(0.01, *hosts), ()),
+}
+"""Each fault of all clients, and the agents that it cuts off."""
+
+
+@pytest.mark.parametrize("outcome", [SOUND])
+@pytest.mark.parametrize(
+    "fault", [pytest.param(name, marks=() if name == "kill consul" else pytest.mark.extensive) for name in FAULTS]
+)
+def test_checks_go_by_the_host_under_a_fault(case: Case, nomad_faults: Faults, fault: str) -> None:
+    cluster, (inject, cut_off) = case.cluster, FAULTS[fault]
+    job = case.healthy(case.submit())
+    name = f"{case.name}-consul"
+    of_agent: dict[str, list[Check[Any]]] = {
+        "nomad": [AllocationsRunning(job), Spread(job, 1), NodesReady(), ServiceHealthy(f"{case.name}-nomad", 1)],
+        "consul": [Registered(name, 1), ServiceHealthy(name), ServiceResolves(name), NoFailedMembers()],
+    }
+    table = {check: agent not in cut_off for agent, checks in of_agent.items() for check in checks}
+    table |= {Registered("nomad-client"): not cut_off, Leader(): True, DeploymentSucceeds(job): True}
+    with inject(nomad_faults, *cluster.nomad_clients):
+        judge_all(cluster, table, lambda: True)  # it goes on until the servers have noticed
+    cluster.require(NodesReady(), NoFailedMembers(), Registered("nomad-client"), within=SECONDS)
 
 
 def finish(case: Case, job: Job, status: int) -> None:
