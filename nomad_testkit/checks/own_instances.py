@@ -89,7 +89,7 @@ class OwnInstances:
 
     def _delay_of(self, allocation_id: str) -> float:
         """Return how late the health checks of an allocation show a change; 0 if Nomad does not tell."""
-        for server in self.cluster.nomad_servers[:1]:
+        for server in self.cluster.nomad_servers:
             with suppress(AgentApiError):
                 allocation = server.nomad.get(f"/v1/allocation/{allocation_id}", stale="true")
                 spec = allocation["Job"]

@@ -193,6 +193,7 @@ class Freshness:
     @cached_property
     def _nodes(self) -> Mapping[str, Listed]:
         """An allocation has no address, and hosts of one image may share a name."""
-        with suppress(AgentApiError):
-            return {node.id: node for node in map(Listed.of, self._cluster.nomad.nodes(stale=True))}
+        for server in self._cluster.nomad_servers:
+            with suppress(AgentApiError):
+                return {node.id: node for node in map(Listed.of, server.nomad.nodes(stale=True))}
         return {}

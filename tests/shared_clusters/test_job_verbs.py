@@ -342,3 +342,12 @@ def test_a_deployment_that_cannot_be_placed_fails_early(nomad_cluster: Cluster) 
         pytest.raises(CheckFailed, match=r"(?s)cannot be placed: group 'one': .*plan9.*Waiting longer cannot help"),
     ):
         nomad_cluster.require(DeploymentSucceeds(job), within=SECONDS)
+
+
+def test_the_last_output_outlives_the_block_until_the_test_ends(nomad_cluster: Cluster) -> None:
+    script = "trap 'echo goodbye; exit' INT TERM; echo hello; while :; do sleep 1 & wait $!; done"
+    with nomad_cluster.submitted(hcl(f'command = "/bin/sh"\nargs = ["-c", "{script}"]'), may_crash=True) as job:
+        wait_until("its greeting", lambda: "hello" in "".join(job.logs().values()), within=SECONDS)
+    assert job in nomad_cluster._own_jobs.of_test()
+    job.note_tasks(error := AssertionError())
+    assert "| goodbye" in full_message(error)
