@@ -17,7 +17,6 @@ from nomad_testkit.cluster.check import (
     Answer,
     Check,
     ClusterView,
-    NotLookedAt,
     Verdict,
     ask_every,
     merged,
@@ -31,7 +30,7 @@ from nomad_testkit.jobs.demands import unavailable
 from nomad_testkit.jobs.deployments import why_failed, why_it_waits
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.versions import expected_version, why_behind
-from nomad_testkit.wait import Broken, Ok, Pending, either
+from nomad_testkit.wait import Broken, Ok, Pending
 
 __all__ = ["AllocationsRunning", "BatchCompleted", "JobState", "JobView", "Spread"]
 
@@ -51,6 +50,8 @@ class JobView:
     logs: Mapping[str, str] = field(default_factory=dict)
     """What completed allocations wrote, by id."""
     has_consul: bool = False
+    objection: Pending | None = None
+    """Why it proves nothing that the allocations run."""
 
     def done(self, goal: Goal) -> int:
         """Count the allocations that have reached the goal, according to the first server."""
@@ -320,29 +321,26 @@ class JobCheck(Check[JobView]):
 
     def observe(self, cluster: ClusterView) -> JobView:
         """Ask every Nomad server (GET /v1/job/:id with evaluations, deployments and allocations)."""
-        return observe_job(cluster, self.job, autoscaled=self.autoscaled)
+        freshness = Freshness(cluster, [self.job])
+        view = observe_job(cluster, self.job, autoscaled=self.autoscaled)
+        return replace(view, objection=_why_no_evidence(self.job, view, freshness)) if self._is_about_now else view
 
     def _watched_jobs(self, cluster: ClusterView) -> Sequence[Job]:
         return (self.job,)
 
-    def _look(self, cluster: ClusterView) -> Verdict | NotLookedAt:
-        freshness = Freshness(cluster, [self.job])
-        verdict = super()._look(cluster)
-        if isinstance(verdict, Ok) and self._is_about_now:
-            return either(_why_no_evidence(self.job, freshness), verdict)
-        return verdict
+    def _objection(self, observed: JobView) -> Pending | None:
+        return getattr(observed, "objection", None)  # a user's subclass may observe something else
 
 
-def _why_no_evidence(job: Job, freshness: Freshness) -> Pending | None:
+def _why_no_evidence(job: Job, view: JobView, freshness: Freshness) -> Pending | None:
     """Object to the servers' word that a job's allocations run, if it may be from before a fault or an action."""
     groups = {group["Name"]: group for group in job.spec["TaskGroups"]}
-    listed = job.history.listed or ()
     seconds = 0.0
-    for allocation in (one for one in listed if (one["DesiredStatus"], one["ClientStatus"]) == ("run", "running")):
+    for allocation in {one.id: one for answer in view.answers for one in answer.value.running}.values():
         unnoticed = freshness.outages.objection("nomad", partial(freshness.host_of_allocation, allocation))
         if unnoticed is not None:
             return unnoticed
-        seconds = max(seconds, freshness.seconds_left_of(job, allocation, groups.get(allocation["TaskGroup"], {})))
+        seconds = max(seconds, freshness.seconds_left_of(job, allocation, groups.get(allocation.group, {})))
     if seconds:
         return Settling(f"{job.id} has no results yet from after the last change", seconds=seconds)
     return None

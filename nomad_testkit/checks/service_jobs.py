@@ -138,7 +138,8 @@ class ServiceJob:
         """The update has not touched it, but another action may have."""
         group = self._group(allocation["TaskGroup"])
         period = seconds_to_fail(checks_of(blocks_of(self.spec, group, self.service)))
-        yield from _settling(allocation, self.freshness.seconds_left_by_others(self.job, allocation, group, period))
+        parsed = ParsedAllocation.parse(allocation)
+        yield from _settling(allocation, self.freshness.seconds_left_by_others(self.job, parsed, group, period))
 
     def _of_registered(self, allocation: Json, instance: ServiceInstance) -> Iterator[Pending]:
         group = self._group(allocation["TaskGroup"])
@@ -150,7 +151,7 @@ class ServiceJob:
         if self._predates_change(allocation) and (parsed.idle or parsed.status in ("pending", "failed", "complete")):
             yield Pending(str(parsed))
         period = seconds_to_fail(checks := checks_of(blocks))
-        yield from _settling(allocation, self.freshness.seconds_left_of(self.job, allocation, group, period))
+        yield from _settling(allocation, self.freshness.seconds_left_of(self.job, parsed, group, period))
         # Nomad registers a service a moment before its checks, and a check can begin as passing.
         declared = min((len(block.get("Checks") or ()) for block in blocks), default=0)
         if len(instance.checks) < declared or any(one.get("InitialStatus") == "passing" for one in checks):
@@ -170,7 +171,7 @@ class ServiceJob:
         elif count is None and not self._failure and not self.job.crashes.is_disturbed():
             yield Pending(f"{parsed}; it has no passing instance of {self.service}")
         elif self._predates_change(allocation):
-            yield from _settling(allocation, self.freshness.seconds_left_of(self.job, allocation, group))
+            yield from _settling(allocation, self.freshness.seconds_left_of(self.job, parsed, group))
         else:
             yield from self._since_start(allocation, 0.0)
 

@@ -277,7 +277,11 @@ class Check(ABC, Generic[ObservationT]):
         # In a user's check an empty observation may be the list of what is wrong.
         if isinstance(verdict, Ok) and is_bundled(self) and is_empty(observed):
             return Pending("nothing was read: there is no host to ask")
-        return verdict
+        return either(self._objection(observed), verdict) if isinstance(verdict, Ok) else verdict
+
+    def _objection(self, observed: ObservationT) -> Pending | None:
+        """Return why an observation that looks right is no evidence; None if it is."""
+        return None
 
 
 def own_jobs_of(cluster: ClusterView) -> OwnJobs:

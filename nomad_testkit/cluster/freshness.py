@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import cached_property, partial
-from typing import Any, cast
+from typing import Any, Protocol, cast
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.changes.log import ChangeLog, Progress, Verb, not_acting
@@ -44,6 +44,17 @@ class Unnoticed(Pending):
 
     seconds: float = 0.0
     """How long they may still take."""
+
+
+class Placed(Protocol):
+    """An allocation: the Raft index at which it was created, and the name and the id of its node."""
+
+    @property
+    def created(self) -> int: ...
+    @property
+    def node(self) -> str: ...
+    @property
+    def node_id(self) -> str: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,19 +152,19 @@ class Freshness:
         """Return how much too early this look is for something on a host that shows an effect after `delay` seconds."""
         return self.too_early(self._last_effect(find_host, None), delay)
 
-    def seconds_left_of(self, job: BaseJob, allocation: Json, group: Json, period: float = 0.0) -> float:
+    def seconds_left_of(self, job: BaseJob, allocation: Placed, group: Json, period: float = 0.0) -> float:
         """Do as `seconds_left` for an allocation of a task group, whose results are renewed every `period` seconds."""
         own = job.changes.last_verb(job)
         seconds = self.seconds_left_by_others(job, allocation, group, period)
-        if own and allocation["CreateIndex"] < own.index:
+        if own and allocation.created < own.index:
             return max(seconds, self.too_early(self._effect_of(own), period))
         return seconds
 
-    def seconds_left_by_others(self, job: BaseJob, allocation: Json, group: Json, period: float) -> float:
+    def seconds_left_by_others(self, job: BaseJob, allocation: Placed, group: Json, period: float) -> float:
         """Do as `seconds_left_of`, but without the job's own last verb."""
         own = job.changes.last_verb(job)
         effect_at = self._last_effect(partial(self.host_of_allocation, allocation), own)
-        if own and allocation["CreateIndex"] >= own.index and effect_at <= own.requested_at:
+        if own and allocation.created >= own.index and effect_at <= own.requested_at:
             return 0.0  # it did not exist yet
         return self.too_early(effect_at, seconds_to_render(group) + period)
 
@@ -185,10 +196,9 @@ class Freshness:
         host = self._hosts.find(node)
         return host.instance_id if host else None
 
-    def host_of_allocation(self, allocation: Json) -> str | None:
+    def host_of_allocation(self, allocation: Placed) -> str | None:
         """Do as `host_of` for the node of an allocation."""
-        node = Listed(allocation.get("NodeName") or "", id=allocation["NodeID"])
-        return self.host_of(self._nodes.get(node.id, node))
+        return self.host_of(self._nodes.get(allocation.node_id) or Listed(allocation.node, id=allocation.node_id))
 
     @cached_property
     def _nodes(self) -> Mapping[str, Listed]:

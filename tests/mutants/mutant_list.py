@@ -82,7 +82,7 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("ServiceJob.read", "job.history.listed is None", "False"),
     ],
     ("cluster/freshness.py", "own_instances"): [
-        ("Freshness.seconds_left_of", 'allocation["CreateIndex"] < own.index', "False"),
+        ("Freshness.seconds_left_of", "allocation.created < own.index", "False"),
         ("Freshness.seconds_left_by_others", " and effect_at <= own.requested_at", ""),
         ("Freshness._last_effect", "min(log.acted_at(), self._question.began)", "log.acted_at()"),
         ("Freshness._effect_of", "verb.progress is Progress.UNDER_WAY", "False"),

@@ -12,7 +12,6 @@ from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.checks.registration import unresolved
 from nomad_testkit.errors import HostError
-from nomad_testkit.wait import Ok
 
 
 def addresses_and_names() -> Cases:
@@ -43,13 +42,9 @@ def jobs() -> Cases:
 
     def after_change(seconds: float) -> Any:
         freshness = stub(seconds_left_of=lambda *_: seconds, **{"outages.objection.return_value": None})
-        running = scheduling.AllocationsRunning(cluster.job)
-        running.job.history.listed = [{"DesiredStatus": "run", "ClientStatus": "running", "TaskGroup": "g"}]
-        with (
-            patch("nomad_testkit.cluster.check.Check._look", lambda *_: Ok("")),
-            patch.object(scheduling, "Freshness", lambda *_: freshness),
-        ):
-            return running._look(cluster)
+        running = recorded("web-running")
+        with patch.object(scheduling, "Freshness", lambda *_: freshness):
+            return scheduling.AllocationsRunning(running.job)._look(running)
 
     yield passes("its results are fresh", after_change(0))
     yield waits("its results are older than a change", after_change(5))
