@@ -70,7 +70,7 @@ def open_tunnel(
     import paramiko
 
     try:
-        return _as_socket(open_channel(transport, "direct-tcpip", (address, port), timeout=timeout))
+        return _as_half_closing_socket(open_channel(transport, "direct-tcpip", (address, port), timeout=timeout))
     except paramiko.ChannelException as error:
         prohibited = error.code == paramiko.common.OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED
     if not prohibited:  # outside of `except`, or messages would show paramiko's error as the root cause
@@ -108,6 +108,41 @@ def _as_socket(channel: paramiko.Channel, closed: Callable[[], None] = lambda: N
 
     for work in (send, lambda: _copy(channel, ours, ours)):
         threading.Thread(target=work, name="nomad-testkit tunnel", daemon=True).start()
+    return theirs
+
+
+def _as_half_closing_socket(channel: paramiko.Channel) -> socket.socket:
+    """Return a socket whose directions end separately, as those of TCP do: a client may end its request, then read."""
+    import paramiko
+
+    ours, theirs = socket.socketpair()
+    ours.settimeout(None)  # whatever socket.setdefaulttimeout says, a connection may be idle
+
+    def send() -> None:
+        with suppress(OSError, EOFError, paramiko.SSHException):
+            while data := ours.recv(_CHUNK):
+                channel.sendall(data)
+            channel.shutdown_write()
+        with suppress(OSError):
+            ours.shutdown(socket.SHUT_RD)
+        # This comes once the caller has closed its socket, or `receive` has delivered everything.
+        hang_up = select.poll()
+        hang_up.register(ours, select.POLLHUP)
+        hang_up.poll()
+        close_channel(channel)
+        receiving.join()
+        ours.close()
+
+    def receive() -> None:
+        with suppress(OSError, EOFError, paramiko.SSHException):
+            while data := channel.recv(_CHUNK):
+                ours.sendall(data)
+        with suppress(OSError):
+            ours.shutdown(socket.SHUT_RDWR if channel.closed else socket.SHUT_WR)
+
+    receiving = threading.Thread(target=receive, name="nomad-testkit tunnel", daemon=True)
+    receiving.start()
+    threading.Thread(target=send, name="nomad-testkit tunnel", daemon=True).start()
     return theirs
 
 
