@@ -17,7 +17,7 @@ PLUMBING = {
         require_faults_allowed fresh_evidence make_host resize wanted growth missing_rules describe from_description
     """,
     "Host": """
-        known_agents aliases
+        known_agents aliases forwarders
         survey units rename report_actions adopt_secrets connect_through_shell tunnel_to connect_consul move
     """,
     "Agent": "describe from_description",

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import shlex
-from itertools import product
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from nomad_testkit.agents.access import SHELL
 from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.lookup import chosen_run, named_run, opened_cluster
 
@@ -32,25 +30,23 @@ def env(name: str | None, as_json: bool) -> None:
     For a deployed cluster, PATH also gets a wrapper with which `nomad alloc logs` and the like go through the server.
     Nomad would first try a client's private address, which from this machine is not in the test network.
     """
-    from nomad_testkit.cluster.shell_environment import cached_programs, shell_environment
+    from nomad_testkit.cluster.shell_environment import cluster_environment
 
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
-        servers = leading_servers(cluster)
-        environment = shell_environment(
-            cluster.describe(), region=cluster.target.region, servers=servers, programs=cached_programs(cluster)
-        )
+        environment = cluster_environment(cluster, leading_servers(cluster))
     answer({"run_id": run.run_id, **environment.describe()}, str(environment), as_json=as_json)
 
 
 def leading_servers(cluster: Cluster) -> dict[str, str]:
     """Return the URL of each agent's leader, or of its first running server if there is no leader."""
+    from nomad_testkit.cluster.shell_environment import behind_ssh
+
     cluster.refresh()
     agents: list[AgentName] = [agent for agent in ("nomad", "consul") if getattr(cluster, f"{agent}_servers")]
     urls: dict[str, str] = {agent: getattr(cluster, agent).address for agent in agents}
-    for agent, host in product(agents, cluster.hosts):
-        known, url = host.known_agents.get(agent), urlsplit(urls[agent])
-        if known and known.route == SHELL and url.hostname == host.address:
-            forward = f"nomad-testkit port-forward {shlex.quote(host.name)} {url.port}"
+    for agent in agents:
+        if host := behind_ssh(cluster, agent, urls[agent]):
+            forward = f"nomad-testkit port-forward {shlex.quote(host.name)} {urlsplit(urls[agent]).port}"
             say(f"{urls[agent]} answers only through SSH; `{forward}` brings it to 127.0.0.1")
     return urls

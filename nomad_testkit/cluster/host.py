@@ -20,6 +20,7 @@ from nomad_testkit.files.scripts import parse_properties
 from nomad_testkit.old_names import OldHost
 from nomad_testkit.redaction import hide_known, redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult, NoSsh, SshConnection
+from nomad_testkit.ssh.forwarding import Forwarders
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Deadline
 
@@ -95,6 +96,8 @@ class Host(OldHost):
         self._inventory: Inventory = getattr(self._access, "inventory", None) or Inventory()
         self.rename("")
         self._after_action: Callable[[], None] = lambda: None
+        self.forwarders = Forwarders()
+        """The ports of this machine that lead to it through SSH, until `close`."""
         self._lock = threading.Lock()
         self._nomad: NomadClient | None = None
         self._consul: ConsulClient | None = None
@@ -336,7 +339,8 @@ class Host(OldHost):
         self.instance = instance
 
     def close(self) -> None:
-        """Close all open connections."""
+        """Close all open connections and forwarded ports."""
+        self.forwarders.close()  # first, or a new client would open SSH again
         self.ssh.close()
         self._close_clients()
 

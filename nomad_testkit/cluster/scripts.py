@@ -6,15 +6,12 @@ import os
 import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
-from nomad_testkit.agents.access import SHELL
-from nomad_testkit.cluster.shell_environment import cached_programs, shell_environment
+from nomad_testkit.cluster.shell_environment import process_environment
 from nomad_testkit.redaction import redact
-from nomad_testkit.ssh.forwarding import forwarded
 from nomad_testkit.targets.base import as_target
 
 if TYPE_CHECKING:
@@ -27,28 +24,10 @@ _WITHOUT_LEFTOVERS = 'exec 3<&0 </dev/null; { read -r _ <&3; kill -s KILL 0; } &
 
 @contextmanager
 def environment_of(cluster: Cluster) -> Iterator[dict[str, str]]:
-    """Yield this process's environment, pointed at a cluster. An API that needs SSH is forwarded meanwhile."""
-    with ExitStack() as stack:
-        urls: dict[str, str] = {}
-        server_names = {}
-        for agent in cluster.agents:
-            urls[agent] = getattr(cluster, agent).address
-            url = urlsplit(urls[agent])
-            host = next(host for host in cluster.hosts if host.address == url.hostname)
-            known = host.known_agents.get(agent)
-            if host.ssh.only_way or (known and known.route == SHELL):
-                port = stack.enter_context(forwarded(host.tunnel_to(agent)))
-                urls[agent] = f"{url.scheme}://127.0.0.1:{port}"
-                server_names[f"{agent.upper()}_TLS_SERVER_NAME"] = host.address
-        shell = shell_environment(
-            cluster.describe(), region=cluster.target.region, servers=urls, programs=cached_programs(cluster)
-        )
-        inherited = {name: value for name, value in os.environ.items() if name not in shell.unset}
-        if cluster.target.name == "aws":
-            inherited |= stack.enter_context(as_target(cluster.target).in_place_of_aws())
-        secrets = {name: file.read_text().strip() for name, file in shell.files.items()}
-        path = os.pathsep.join([*map(str, shell.programs), os.environ.get("PATH", os.defpath)])
-        yield {**inherited, **server_names, **shell.values, **secrets, "PATH": path}
+    """Yield this process's environment, pointed at a cluster, and on AWS with the credentials that were checked."""
+    environment = process_environment(cluster)
+    with as_target(cluster.target).in_place_of_aws() if cluster.target.name == "aws" else nullcontext({}) as aws:
+        yield {**environment, **aws}
 
 
 def script_command(script: Path) -> list[str]:

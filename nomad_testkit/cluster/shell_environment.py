@@ -5,22 +5,26 @@ from __future__ import annotations
 import os
 import shlex
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol, cast
+from urllib.parse import urlsplit
 
-from nomad_testkit.agents.agent import AGENTS
+from nomad_testkit.agents.access import SHELL
+from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.agents.credentials import Credentials
-from nomad_testkit.cluster.secrets import RunSecrets
+from nomad_testkit.cluster.secrets import RunSecrets, Secret
 from nomad_testkit.ec2.access_key import SECRET_KEY
 from nomad_testkit.ec2.aws_variables import ENFORCING, bypassing
-from nomad_testkit.errors import TestkitError
-from nomad_testkit.targets.source import CONNECTED
+from nomad_testkit.errors import TestkitError, os_errors_as
+from nomad_testkit.ssh.forwarding import LOOPBACK
+from nomad_testkit.targets.source import CONNECTED, Source
 
 if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+    from nomad_testkit.cluster.host import Host
+    from nomad_testkit.targets.connected.source import ConnectedSource
 
 THROUGH_SERVER = Path(__file__).with_name("through_server")
 """The folder of a `nomad` that does not call clients at their private addresses."""
@@ -29,7 +33,9 @@ _REDIRECTING = (
     *("NOMAD_CLIENT_CERT", "NOMAD_CLIENT_KEY", "NOMAD_TLS_SERVER_NAME", "NOMAD_SKIP_VERIFY"),
     *("CONSUL_HTTP_ADDR", "CONSUL_HTTP_TOKEN", "CONSUL_HTTP_TOKEN_FILE", "CONSUL_HTTP_SSL", "CONSUL_HTTP_SSL_VERIFY"),
     *("CONSUL_CACERT", "CONSUL_CAPATH", "CONSUL_CLIENT_CERT", "CONSUL_CLIENT_KEY", "CONSUL_TLS_SERVER_NAME"),
-    *("CONSUL_NAMESPACE", "CONSUL_PARTITION", "CONSUL_HTTP_AUTH"),
+    *("CONSUL_NAMESPACE", "CONSUL_PARTITION", "CONSUL_HTTP_AUTH", "NOMAD_HTTP_AUTH"),
+    *("CONSUL_GRPC_ADDR", "CONSUL_GRPC_CACERT", "CONSUL_GRPC_CAPATH"),
+    *("CONSUL_ADDRESS", "CONSUL_TOKEN"),  # Terraform's provider prefers these
 )
 _REDIRECTING_AWS = ("AWS_PROFILE", "AWS_DEFAULT_PROFILE", "AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN")
 """Variables that a user's shell may have for another cluster or account, and that would redirect these commands.
@@ -38,6 +44,20 @@ https://developer.hashicorp.com/nomad/docs/commands#environment-variables
 https://developer.hashicorp.com/consul/commands#environment-variables
 https://docs.aws.amazon.com/cli/latest/userguide/cli-configure-envvars.html
 """
+
+
+class OpenCluster(Protocol):
+    """What an environment uses of a `Cluster`, besides the API of each of its `agents`."""
+
+    @property
+    def agents(self) -> Sequence[AgentName]: ...
+    @property
+    def hosts(self) -> Sequence[Host]: ...
+    @property
+    def target(self) -> Source: ...
+    @property
+    def is_connected(self) -> bool: ...
+    def describe(self) -> dict[str, Any]: ...
 
 
 @dataclass(frozen=True)
@@ -67,6 +87,16 @@ class ShellEnvironment:
 
     def __str__(self) -> str:
         return "\n".join(self.lines())
+
+    def applied(self) -> dict[str, str]:
+        """Return this process's environment with these changes. Its repr shows only `values` and PATH."""
+        inherited = {name: Secret(value) for name, value in os.environ.items() if name not in self.unset}
+        # The agents take an empty variable for a missing one, and it survives a merge with os.environ. boto3 does not.
+        emptied = {name: "" for name in self.unset if name.startswith(("NOMAD_", "CONSUL_"))}
+        with os_errors_as(TestkitError, "the run's secrets cannot be read"):
+            secrets = {name: Secret(path.read_text().strip()) for name, path in self.files.items()}
+        path = os.pathsep.join([*map(str, self.programs), *os.get_exec_path()])
+        return {**inherited, **emptied, **self.values, **secrets, "PATH": path}
 
     def describe(self) -> dict[str, Any]:
         """Convert it to JSON types."""
@@ -145,7 +175,43 @@ def _connected(target: Mapping[str, Any]) -> ShellEnvironment:
     return ShellEnvironment(values, {}, tuple(unset))
 
 
-def cached_programs(cluster: Cluster) -> tuple[Path, ...]:
+def cluster_environment(cluster: OpenCluster, servers: Mapping[str, str]) -> ShellEnvironment:
+    """Create it for an open cluster; `servers` as for `shell_environment`."""
+    return shell_environment(
+        cluster.describe(), region=cluster.target.region, servers=servers, programs=cached_programs(cluster)
+    )
+
+
+def process_environment(cluster: OpenCluster) -> dict[str, str]:
+    """Return the whole environment for a program that this process starts; see `Cluster.environment`."""
+    __tracebackhide__ = True
+    if cluster.is_connected:
+        source = cast("ConnectedSource", cluster.target)
+        source.writes.require_faults_allowed("a program in environment() could change anything that its token may")
+        source.look()  # raises if the address now leads to another cluster, which must not get the token
+        return cluster_environment(cluster, {}).applied()
+    urls: dict[str, str] = {}
+    server_names = {}
+    for agent in cluster.agents:
+        urls[agent] = getattr(cluster, agent).address
+        if host := behind_ssh(cluster, agent, urls[agent]):
+            port = host.forwarders.open(agent, "the API", host.tunnel_to(agent)).port
+            urls[agent] = f"{urlsplit(urls[agent]).scheme}://{LOOPBACK}:{port}"
+            server_names[f"{agent.upper()}_TLS_SERVER_NAME"] = host.address
+    shell = cluster_environment(cluster, urls)
+    return replace(shell, values={**server_names, **shell.values}).applied()
+
+
+def behind_ssh(cluster: OpenCluster, agent: AgentName, url: str) -> Host | None:
+    """Return the host of an agent's URL, if this machine reaches that only through SSH."""
+    for host in cluster.hosts:
+        if host.address == urlsplit(url).hostname:
+            known = host.known_agents.get(agent)
+            return host if host.ssh.only_way or (known and known.route == SHELL) else None
+    return None
+
+
+def cached_programs(cluster: OpenCluster) -> tuple[Path, ...]:
     """List the cache's folders of the agents in the versions that `cluster` runs."""
     from nomad_testkit.downloads.agents.sources import cached_agent
     from nomad_testkit.downloads.cache import Cache

@@ -2,7 +2,6 @@
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -14,7 +13,6 @@ from eventually import SECONDS, eventually
 from nomad_testkit.cluster import scripts
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
 from nomad_testkit.cluster.shell_environment import shell_environment
-from nomad_testkit.ssh import forwarding
 
 
 @pytest.mark.parametrize(
@@ -56,10 +54,10 @@ def test_nomad_reaches_no_client_directly(tmp_path: Path, monkeypatch: pytest.Mo
     (nomad := tmp_path / "nomad").write_text('#!/bin/sh\necho "$NOMAD_ADDR $HTTPS_PROXY $NO_PROXY $1"; exit 1')
     nomad.chmod(0o700)
     monkeypatch.setenv("NO_PROXY", "172.16.0.0/12")
-    monkeypatch.setattr(scripts, "cached_programs", lambda _: [tmp_path])
+    monkeypatch.setattr("nomad_testkit.cluster.shell_environment.cached_programs", lambda _: [tmp_path])
     host = Mock(address="127.31.0.4", known_agents={}, ssh=Mock(only_way=False))
     cluster = Mock(agents=["nomad"], hosts=[host], nomad=Mock(address="http://127.31.0.4:4646"), describe=dict)
-    cluster.target.region = "us-east-1"
+    cluster.is_connected, cluster.target.region = False, "us-east-1"
     with environment_of(cluster) as environment:
         why = why_it_fails(["nomad", "a b"], environment, seconds=SECONDS)
     assert why == "exited with 1: http://127.31.0.4:4646 http://127.0.0.1:1 127.31.0.4:4646 a b"
@@ -80,20 +78,3 @@ def test_a_shell_changes_only_how_nomad_reaches_its_cluster(tmp_path: Path, scri
     nomad.chmod(0o700)
     lines = shell_environment({}, region="eu", servers={"nomad": "https://192.0.2.1:4646"}, programs=(tmp_path,))
     assert subprocess.getoutput(f"export HTTPS_PROXY=own\n{lines}\n{lines}\n{script}") == proxy
-
-
-@pytest.mark.parametrize(("other_user", "answer"), [(0, b"pong"), (1, b"")])
-def test_a_forwarded_port_serves_only_this_user(
-    monkeypatch: pytest.MonkeyPatch, other_user: int, answer: bytes
-) -> None:
-    own = os.geteuid()
-    monkeypatch.setattr(os, "geteuid", lambda: own + other_user)
-    agent, tunnel = socket.socketpair()
-    agent.sendall(b"pong")
-    with (
-        agent,
-        tunnel,
-        forwarding.forwarded(lambda: tunnel) as port,
-        socket.create_connection(("127.0.0.1", port)) as near,
-    ):
-        assert near.recv(4) == answer

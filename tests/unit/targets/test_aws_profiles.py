@@ -137,9 +137,9 @@ def test_credentials_that_have_moved_to_another_account_are_refused() -> None:
 
 
 def test_scripts_get_them_too(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scripts, "cached_programs", lambda cluster: ())
+    monkeypatch.setattr("nomad_testkit.cluster.shell_environment.cached_programs", lambda cluster: ())
     with open_target(settings_for(lab.ec2.meta.endpoint_url), progress=print) as target:
-        cluster: Any = SimpleNamespace(agents=(), target=target, describe=dict)
+        cluster: Any = SimpleNamespace(agents=(), is_connected=False, target=target, describe=dict)
         with scripts.environment_of(cluster) as environment:
             assert "credential_process" in Path(environment["AWS_CONFIG_FILE"]).read_text()
 
