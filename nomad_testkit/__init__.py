@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from nomad_testkit.cluster.host import Host
     from nomad_testkit.deployment.lifecycle import deployed
     from nomad_testkit.examples.example import Example
+    from nomad_testkit.jobs.addresses import Address
     from nomad_testkit.jobs.allocation import Allocation
     from nomad_testkit.jobs.deployments import Deployment
     from nomad_testkit.jobs.job import Job
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 __version__ = "0.10.0"
 __all__ = [
+    "Address",
     "Agent",
     "Allocation",
     "Cluster",
@@ -44,6 +46,7 @@ __all__ = [
 ]
 
 _HOMES = {
+    "Address": "nomad_testkit.jobs.addresses",
     "Agent": "nomad_testkit.agents.agent",
     "Allocation": "nomad_testkit.jobs.allocation",
     "Cluster": "nomad_testkit.cluster.cluster",

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, closing
 from typing import TYPE_CHECKING, Any, Literal
 
 from nomad_testkit.errors import AgentApiError, CommandFailed, JobError, UsageError, near_miss
+from nomad_testkit.jobs.addresses import Address, address_of
 from nomad_testkit.jobs.base import ENDED, BaseJob
 from nomad_testkit.jobs.changes import await_effect
 from nomad_testkit.jobs.commands import command_for
@@ -170,6 +171,22 @@ class Allocation(dict[str, Any]):
     def port(self, label: str | None = None) -> int:
         """Return the number of a port on its host; `label` may be omitted if it has only one."""
         return self._port(label).number
+
+    def address(self, label: str | None = None) -> Address:
+        """Return the host and port at which the test's own client reaches a TCP port; as a string, ``host:port``.
+
+        It is a port of 127.0.0.1 that leads through the host's SSH, so it needs no security group rule. It stays the
+        same while the allocation runs, and serves only this user. If the task does not listen yet, a connection is
+        accepted and then closed. An sshd with ``AllowTcpForwarding no`` allows six connections at once, and no
+        half-close. Data that a client sends counts as an action of the test, as `fetch` does.
+
+        On a connected cluster it is the port's own address, if there is no SSH, or if the job is somebody else's and
+        faults are not allowed. That address has to accept a connection now, and checks do not notice its use.
+
+        >>> requests.get(f"http://{allocation.address('http')}/health")  # doctest: +SKIP
+        """
+        __tracebackhide__ = True
+        return address_of(self._job, self, self._port(label), self._job.changes.note_action)
 
     def fetch(self, path: str = "/", *, port: str | None = None, timeout: float = COMMAND_TIMEOUT) -> str:
         """Send an HTTP GET request to one of its ports, and return the body. A status of 400 or more is an error.

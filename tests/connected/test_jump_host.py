@@ -23,7 +23,17 @@ Host i-*
   ProxyJump jump-host
 """
 TEST = """
-from nomad_testkit.checks import NodesReady
+import socket
+from nomad_testkit.checks import AllocationsRunning, NodesReady
+from nomad_testkit.jobs.probes import MESSAGE, probe_job
+
+def test_a_port_is_forwarded(nomad_cluster):
+    with probe_job(nomad_cluster, "http") as job:
+        nomad_cluster.require(AllocationsRunning(job))
+        with socket.create_connection(job.running()[0].address(), 30) as client, client.makefile() as response:
+            client.sendall(b"GET / HTTP/1.0")
+            client.shutdown(socket.SHUT_WR)  # only this ends the request
+            assert MESSAGE in response.read()
 
 def test_a_client_is_cut_off(nomad_cluster, nomad_faults):
     client, server = nomad_cluster.clients[0], nomad_cluster.servers[0]
@@ -56,7 +66,7 @@ def test_its_hosts_are_looked_into_and_cut_off(
         done = call(user, env, "check", "--json")
         assert {one["verdict"] for one in json.loads(done.stdout)["checks"]} == {"ok"}, done.stdout
         done = user.run(sys.executable, "-m", "pytest", "test_fault.py", "--nomad-attach=prod", env=env, check=False)
-        assert " 1 passed" in done.stdout, done.stdout
+        assert " 2 passed" in done.stdout, done.stdout
         assert "nothing was destroyed" in call(user, env, "down", "prod").stdout
     nomad_cluster.require(NodesReady(len(nomad_cluster.clients)))
 
