@@ -6,6 +6,8 @@ Without `connect --allow-faults`, nothing that others made is changed. Allowed a
 - the jobs of tests, and in the connection's namespace other jobs that `harm` finds harmless;
 - a job that the user names on the command line;
 - Consul keys and Nomad variables that this process has created, or that begin with ``nomad-testkit/``;
+- new namespaces with the prefix and the mark of `Cluster.namespace`. They count as the connection's namespace, and this
+  process may delete them with their jobs and variables while they have that mark;
 - logins, and Consul sessions of this process.
 """
 
@@ -20,6 +22,7 @@ from urllib.parse import parse_qs, quote, urlsplit
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.errors import AgentApiError, WriteRefused
 from nomad_testkit.jobs.owner import SUBMITTED
+from nomad_testkit.jobs.stopping import submission_of
 from nomad_testkit.targets.connected.joining import joined_service
 from nomad_testkit.targets.connected.reads import JOB_CHANGES, api_paths, is_read
 
@@ -37,6 +40,7 @@ _JOB = re.compile(rf"job/(.+?)(?:/({JOB_CHANGES}))?")
 _ALLOCATION = re.compile(r"(?:client/)?allocation/([^/]+)/(?:exec|gc|restart|signal|stop)")
 _DEPLOYMENT = re.compile(r"deployment/(?:allocation-health|fail|pause|promote|unblock)/([^/]+)")
 _KEY = re.compile(r"(?:kv|var)/.+")
+_NAMESPACE = re.compile(r"namespace/([^/]+)")
 _SCOPE: tuple[str, ...] = ("region", "namespace", "dc", "ns", "partition")
 _NOT_FOUND = 404
 _ANY_CHANGE = "would change the cluster"
@@ -65,6 +69,8 @@ class WritePolicy:
         self._submitted: set[tuple[str, str]] = set()
         """The jobs that this process has submitted; it may stop them, but each new version is judged."""
         self._created: set[tuple[str, ...]] = set()
+        self._namespaces: dict[str, str] = {}
+        """The namespaces that this process has created, each with the random mark in its meta block."""
         self._sessions_of_others: set[str] | None = None
         """The sessions that Consul had before this process created its first."""
 
@@ -108,6 +114,11 @@ class WritePolicy:
 
         if scope.get("region", self.region) != self.region:
             return f"is for the region {scope['region']}"
+        if session.agent == "nomad" and (namespace := _NAMESPACE.fullmatch(path)):
+            return self._namespace_objection(method, namespace[1], fields)
+        is_content = session.agent == "nomad" and path.startswith(("job/", "var/"))
+        if method == "DELETE" and is_content and self._owns_namespace(scope.get("namespace", "default")):
+            return ""
         if _KEY.fullmatch(path):
             return self._key_objection(path, scope, "recurse" in query, read)
         if path == "txn":
@@ -134,7 +145,7 @@ class WritePolicy:
         own = self._named if submitted else self._named | self._submitted
         if job_id.startswith(JOB_PREFIX) or {(namespace, job_id), (namespace, job_id.rpartition("/")[0])} & own:
             return ""
-        if namespace != self._source.connection.namespace:
+        if namespace != self._source.connection.namespace and not self._owns_namespace(namespace):
             return f"is for the namespace {namespace}"
         if not submitted:
             foreign = not job_id or self.is_foreign(namespace, job_id)
@@ -142,6 +153,29 @@ class WritePolicy:
         if not (why := self.harm(namespace, {**submitted, "ID": job_id})):
             self._submitted.add((namespace, job_id))
         return why
+
+    def _namespace_objection(self, method: str, name: str, submitted: Mapping[str, Any]) -> str:
+        if self._owns_namespace(name):
+            keeps_mark = method == "DELETE" or _mark_of(submitted) == self._namespaces[name]
+            return "" if keeps_mark else "would remove the mark by which nomad_testkit knows its namespace"
+        if method == "DELETE" or self._stored_namespace(name) is not None:
+            return f"would change the namespace {name!r}, which this process did not create"
+        if not (name.startswith(JOB_PREFIX) and submitted.get("Name") == name and (mark := _mark_of(submitted))):
+            return "would create a namespace that stays, unlike one of Cluster.namespace"
+        self._namespaces[name] = mark
+        return ""
+
+    def _owns_namespace(self, name: str) -> bool:
+        """Return whether Nomad has the namespace that this process created, and not a later one with its name."""
+        return name in self._namespaces and _mark_of(self._stored_namespace(name) or {}) == self._namespaces[name]
+
+    def _stored_namespace(self, name: str) -> Mapping[str, Any] | None:
+        try:
+            return dict(self._source.nomad.get(f"/v1/namespace/{quote(name)}"))
+        except AgentApiError as error:
+            if error.status != _NOT_FOUND:
+                raise
+            return None
 
     def _key_objection(self, path: str, scope: Mapping[str, str], recurse: bool, read: Callable[..., Any]) -> str:
         if path.partition("/")[2].startswith(KEY_PREFIX):
@@ -227,6 +261,10 @@ class WritePolicy:
 
 def _is_foreign(job: Mapping[str, Any] | None) -> bool:
     return job is not None and not job["ID"].startswith(JOB_PREFIX) and SUBMITTED not in (job.get("Meta") or {})
+
+
+def _mark_of(namespace: Mapping[str, Any]) -> str | None:
+    return submission_of(namespace) if isinstance(namespace.get("Meta"), dict) else None
 
 
 def _decoded(body: Any) -> Any:

@@ -10,12 +10,21 @@ from scripted_agent import ScriptedAgent, scripted_agent
 
 from nomad_testkit.errors import AgentApiError, WriteRefused
 from nomad_testkit.jobs.owner import SUBMITTED
+from nomad_testkit.jobs.stopping import SUBMISSION
 from nomad_testkit.targets.connected.connection import Connection
 from nomad_testkit.targets.connected.source import ConnectedSource
 
 Write = Callable[[Any, Any], object]
 
+OWN, OTHERS = "nomad-testkit-own", "nomad-testkit-of-another-process"
+
+
+def marked(name: str, mark: str = "m1") -> dict[str, Any]:
+    return {"Name": name, "Meta": {SUBMISSION: mark}}
+
+
 STATE = {
+    f"/v1/namespace/{OTHERS}": marked(OTHERS),
     "/v1/job/theirs": {"ID": "theirs"},
     "/v1/job/ours": {"ID": "ours", "Meta": {SUBMITTED: "job run"}},
     "/v1/allocation/a1": {"JobID": "theirs", "Namespace": "dev"},
@@ -50,6 +59,12 @@ REFUSED: dict[str, Write] = {
     "a job in lower case": lambda nomad, consul: nomad.put("/v1/job/new", {"job": {"ID": "new"}}),
     "tag a version": lambda nomad, consul: nomad.put("/v1/job/theirs/versions/good/tag", {}),
     "leave the prefix, encoded": lambda nomad, consul: consul.put("/v1/kv/nomad-testkit%2F..%2Fapp/theirs", ""),
+    "delete a namespace": lambda nomad, consul: nomad.delete(f"/v1/namespace/{OTHERS}"),
+    "take over a namespace": lambda nomad, consul: nomad.put(f"/v1/namespace/{OTHERS}", marked(OTHERS)),
+    "an unmarked namespace": lambda nomad, consul: nomad.put(f"/v1/namespace/{OWN}", {"Name": OWN}),
+    "a namespace without the prefix": lambda nomad, consul: nomad.put("/v1/namespace/new", marked("new")),
+    "another namespace in the body": lambda nomad, consul: nomad.put(f"/v1/namespace/{OWN}", marked(OTHERS)),
+    "a namespace of Consul": lambda nomad, consul: consul.put(f"/v1/namespace/{OWN}", marked(OWN)),
     "drain": lambda nomad, consul: nomad.put("/v1/node/n1/drain", {}),
     "overwrite a variable": lambda nomad, consul: nomad.put_variable("app/theirs", {}),
     "overwrite a key": lambda nomad, consul: consul.put_key("app/theirs", ""),
@@ -117,6 +132,30 @@ def test_a_process_may_change_and_delete_what_it_has_created(agent: ScriptedAgen
         with pytest.raises(WriteRefused):
             source.consul.put("/v1/session/destroy/s1", None)
     assert len(agent.writes) == 7
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda nomad: nomad.delete(f"/v1/namespace/{OWN}"),
+        lambda nomad: nomad.put(f"/v1/namespace/{OWN}", marked(OWN)),
+        lambda nomad: nomad.register({"ID": "new"}),
+        lambda nomad: nomad.deregister("theirs"),
+        lambda nomad: nomad.delete_variable("app/theirs"),
+    ],
+)
+def test_a_namespace_counts_as_own_while_it_has_its_mark(write: Callable[[Any], None], agent: ScriptedAgent) -> None:
+    with connected(agent) as source:
+        source.nomad.put(f"/v1/namespace/{OWN}", marked(OWN))
+        nomad = source.nomad.in_namespace(OWN)
+        agent.public[f"/v1/namespace/{OWN}"] = marked(OWN, "m2")
+        with pytest.raises(WriteRefused):
+            write(nomad)
+        agent.public[f"/v1/namespace/{OWN}"] = marked(OWN)
+        write(nomad)
+        with pytest.raises(WriteRefused, match="would preempt"):
+            nomad.register({"ID": "hog"})
+    assert len(agent.writes) == 2
 
 
 def test_the_address_may_have_a_path(agent: ScriptedAgent) -> None:
