@@ -82,6 +82,7 @@ class Cluster(OldCluster):
 
     changes: ChangeLog = field(default_factory=ChangeLog, init=False, repr=False, compare=False)
     _own_jobs: OwnJobs = field(default_factory=OwnJobs, init=False, repr=False, compare=False)
+    _namespaces: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
     _ssh_ports: dict[str, int] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -370,13 +371,14 @@ class Cluster(OldCluster):
         AgentApiError if Nomad rejects the job, and WaitTimeout if it does not stop. An error while stopping never hides
         one from the block, which gets the events and the output of the job's tasks as notes.
         """
+        from nomad_testkit.cluster.namespaces import client_for
         from nomad_testkit.jobs.job import submitted
 
         __tracebackhide__ = True
         self._own_jobs.postponed.stop_caught()
         server = self._leading("nomad")
         submission = submitted(
-            server.nomad,
+            client_for(server.nomad, self._namespaces, job, var_files, variables, more_variables),
             job,
             name=name,
             count=count,
@@ -416,6 +418,49 @@ class Cluster(OldCluster):
         self._adopt(found, server)
         self._own_jobs.note_found(found)
         return found
+
+    @with_block
+    def namespace(self, name: str | None = None) -> Iterator[str]:
+        """Create a Nomad namespace for the duration of a `with` block, and yield its name: `name` and a random suffix.
+
+        A job runs in it if its file says so, as with ``namespace = var.space``. The end of the block purges the jobs
+        that are left in it, and deletes its variables and the namespace, but no volume. An error in that never hides
+        one from the block. With ACLs it needs a management token. On a connected cluster its name begins with
+        ``nomad-testkit-``, and its jobs are kept apart from those of others as usual.
+
+        Raises UsageError for a name with other characters than letters, digits and hyphens, AgentApiError if Nomad
+        refuses to create it, and WaitTimeout with Nomad's reason if it cannot be deleted.
+
+        >>> with cluster.namespace() as space, cluster.submitted("web.nomad.hcl", space=space) as job:  # doctest: +SKIP
+        ...     cluster.require(AllocationsRunning(job))
+        """
+        from nomad_testkit.cluster.namespaces import temporary_namespace
+
+        __tracebackhide__ = True
+        self._own_jobs.postponed.stop_caught()
+        with temporary_namespace(self, name, self._own_jobs.postponed, self._lost_quorum) as created:
+            self._namespaces.add(created)
+            try:
+                yield created
+            finally:
+                self._namespaces.remove(created)
+
+    def environment(self) -> dict[str, str]:
+        """Return the whole environment for a subprocess such as `nomad`: this process's, after `nomad-testkit env`.
+
+        Variables of Nomad and Consul that lead to another cluster are empty, so they stay out after a merge with
+        `os.environ`. Those of another AWS account are missing, and a merge would bring them back. An API that only SSH
+        reaches is forwarded to 127.0.0.1. The addresses are those of the present leaders, so call it again after a
+        fault. The repr hides tokens and inherited values. Checks do not notice what the subprocess does.
+
+        On a connected cluster it raises WriteRefused unless faults are allowed, since no guard sees a subprocess.
+
+        >>> subprocess.run(["nomad", "job", "status"], env=cluster.environment(), check=True)  # doctest: +SKIP
+        """
+        from nomad_testkit.cluster.shell_environment import process_environment
+
+        __tracebackhide__ = True
+        return process_environment(self)
 
     def _adopt(self, job: Job, server: Host) -> None:
         """Let a job use the cluster. It keeps its server until that may be gone: finding the leader takes requests."""

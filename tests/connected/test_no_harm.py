@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from ci_jobs import evaluated
 from eventually import eventually
+from own_jobs import hcl
 from plain_agents import Done, call, network
 from production import SHOP, Production, job_file
 from workflows import INSTALLS, commands, load
@@ -81,6 +82,38 @@ def test_harm_is_refused(nomad_cluster, harm):
     with pytest.raises(WriteRefused):
         harm(nomad_cluster)
 """
+OWN_CLIENTS = """
+import subprocess
+import pytest
+import requests
+from nomad_testkit import wait_until
+from nomad_testkit.errors import JobError, WriteRefused
+
+def test_guarded(nomad_cluster):
+    with pytest.raises(WriteRefused, match="environment"):
+        nomad_cluster.environment()
+    with pytest.raises(WriteRefused, match="did not create"):
+        nomad_cluster.nomad.delete("/v1/namespace/prod")
+    with nomad_cluster.namespace() as space:
+        nomad_cluster.nomad.in_namespace(space).put_variable("left", {"by": "a test"})
+        with nomad_cluster.submitted("page.nomad.hcl", space=space) as job:
+            (allocation,) = wait_until("its allocation", job.running)
+            assert job.namespace == space
+            address = wait_until("its port", lambda: allocation.address("http"))
+            assert address.port == allocation.port("http")
+            assert requests.get(f"http://{address}/", proxies={"http": ""}).ok
+            with pytest.raises(JobError, match="connect --ssh"):
+                allocation.address("unused")
+
+def test_unguarded(nomad_cluster):
+    assert b"web" in subprocess.check_output(["nomad", "job", "status"], env=nomad_cluster.environment())
+"""
+PAGE = 'variable "space" {}' + hcl(
+    f'command = "{sys.executable}"\n'
+    'args = ["-m", "http.server", "-d", "local", "-b", "${NOMAD_IP_http}", "${NOMAD_PORT_http}"]',
+    job="namespace = var.space",
+    group='network {\nport "http" {}\nport "unused" {}\n}\nupdate { min_healthy_time = "0s" }',
+)
 DISTURBING = """
 from nomad_testkit.faults import writing
 from nomad_testkit.operations import drained
@@ -209,6 +242,24 @@ def test_a_test_harms_nobody_even_with_a_management_token(production: Production
     Path("test_harmful.py").write_text(HARMFUL)
     assert " 16 passed" in user.pytest("test_harmful.py")
     assert production.writes() == {"POST /v1/jobs?namespace=dev", "DELETE /v1/job/nomad-testkit-shop?namespace=dev"}
+
+
+def test_a_test_harms_nobody_with_its_own_clients(production: Production, user: User) -> None:
+    Path("page.nomad.hcl").write_text(PAGE)
+    Path("test_clients.py").write_text(OWN_CLIENTS)
+    user.connect(production.operator)
+    assert " 1 passed" in user.pytest("test_clients.py::test_guarded")
+    assert {re.sub(r"nomad-testkit-test-\w+", "OWN", line) for line in production.writes()} == {
+        "PUT /v1/namespace/OWN?namespace=dev",
+        "PUT /v1/var/left?namespace=OWN",
+        "POST /v1/jobs?namespace=OWN",
+        "DELETE /v1/job/nomad-testkit-case?namespace=OWN",
+        "DELETE /v1/var/left?namespace=OWN&region=global",
+        "DELETE /v1/namespace/OWN?namespace=dev",
+    }
+    assert [one["Name"] for one in production.api("/v1/namespaces")] == ["default", "dev", "prod"]
+    user.connect(production.operator, "--allow-faults")
+    assert " 1 passed" in user.pytest("test_clients.py::test_unguarded")
 
 
 def test_a_job_is_its_namespace_and_its_id(production: Production, user: User) -> None:
