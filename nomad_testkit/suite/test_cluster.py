@@ -217,15 +217,17 @@ def test_services_run_on_every_client(nomad_cluster: Cluster) -> None:
             stack.enter_context(probe_job(nomad_cluster, "http", count=None, provider=agent, stop_within=STARTS))
             for agent in providers
         ]
+        # The jobs are new, and nothing that is done to one can affect the other.
         for job in jobs:
             nomad_cluster.require(
                 AllocationsRunning(job),
                 Spread(job, clients=job.count),
                 ServiceHealthy(job.name, job.count),
                 within=STARTS,
+                fresh=False,
             )
             # DNS reads the catalog, in which every server has the service by now.
-            nomad_cluster.require(ServiceResolves(job.name), within=30)
+            nomad_cluster.require(ServiceResolves(job.name), within=30, fresh=False)
             assert MESSAGE in job.running()[0].fetch(timeout=STARTS)
     nomad_cluster.require(*(ServiceGone(job.name) for job in jobs))
 

@@ -33,5 +33,6 @@ def sample_service(
     with probe_job(
         cluster, "http", count=count, provider=provider, driver=driver, shutdown_delay=delay, within=WITHIN
     ) as job:
-        cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, count), within=WITHIN)
+        # It depends on no other job, and its check's long timeout would add a minute after any of their verbs.
+        cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, count), within=WITHIN, fresh=False)
         yield job.name
