@@ -89,9 +89,10 @@ class Discovery:
     def explain_absence(self) -> str:
         """Say why no instance is listed. Raises AgentApiError."""
         known = {name for provider in self._providers for name in getattr(self._cluster, provider).services()}
+        if self._service in known and self._foreign:
+            return "no instance of the test's jobs passes its checks"
         if self._service in known:
-            whose = " of the test's jobs" if self._owners and self._foreign else ""
-            return f"no instance{whose} passes its checks"
+            return "no instance passes its checks"
         where = " or ".join(map(str.title, self._providers))
         return f"it is not registered in {where}{did_you_mean(self._service, known)}"
 
