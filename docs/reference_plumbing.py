@@ -21,7 +21,7 @@ PLUMBING = {
         survey units rename report_actions adopt_secrets connect_through_shell tunnel_to connect_consul move
     """,
     "Agent": "describe from_description",
-    "Job": "follow history changes crashes host_name note_verb with_dispatched all_allocations note_tasks",
+    "Job": "follow changes host_name note_verb with_dispatched all_allocations note_tasks",
     "Deployment": "parse goes_on canaries awaits_promotion unhealthy_canaries",
     "Settings": "sources sensitive ami_labels changes_examples with_line in_force described is_secret",
     "cluster.clients.ConsulClient": f"{_OF_CLIENTS} writable visible_members",

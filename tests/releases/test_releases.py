@@ -122,7 +122,8 @@ def test_everything_that_a_release_offered_is_still_there(release: str) -> None:
     surface = (HERE / release / "surface.txt").read_text()
     if call := BY_KEYWORD.get(release):
         surface = surface.replace(call, f"{call}*, ")
-    lines = surface.splitlines()
+    # 0.9 wrapped each judge in a function that only passed its arguments on.
+    lines = surface.replace(".judge(*args, **kwargs)", ".judge(self, observed)").splitlines()
     assert len(lines) > 600
     broken = {line: why for line in lines if (why := lacking(line)) and line not in CORRECTED}
     assert broken == {}

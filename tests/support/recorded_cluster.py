@@ -21,6 +21,8 @@ from nomad_testkit.modules.bundle import fixtures_dir
 from nomad_testkit.ssh import CommandResult
 from nomad_testkit.targets.network import Instance
 
+RAFT_CONFIGURATION = "/v1/operator/raft/configuration?stale=true"
+
 
 def answer_of(instance_id: str, by_host: dict[str, Any]) -> Any:
     """Pick a host's answer to one question; `*` is what all that were asked answered."""
@@ -125,6 +127,17 @@ def _with_host_names(answers: Any, hosts: Mapping[str, Mapping[str, str]]) -> An
         name = f"ip-{facts['private_ip'].replace('.', '-')}"
         text = re.sub(f'{instance_id}(?!": )', name, text)  # a key tells which host gave the answer
     return json.loads(text)
+
+
+def with_votes(cluster: RecordedCluster, without: str = "") -> RecordedCluster:
+    """The recordings have no Raft configuration."""
+    for agent in cluster.agents:
+        peers = [
+            {"Node": host.instance_id, "Address": host.rpc_address(agent), "Voter": host.instance_id != without}
+            for host in cluster.servers
+        ]
+        cluster.with_answer(agent, RAFT_CONFIGURATION, {"Servers": peers})
+    return cluster
 
 
 def recorded(name: str, monkeypatch: pytest.MonkeyPatch | None = None, *, host_names: bool = False) -> RecordedCluster:

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 import pytest
 from eventually import eventually
-from recorded_cluster import recorded
+from recorded_cluster import recorded, with_votes
 
 from nomad_testkit.checks import Leader, RaftPeers, require
 from nomad_testkit.cluster.cluster import Cluster
@@ -38,7 +38,7 @@ def heard() -> Iterator[list[Event]]:
 
 
 def test_checks_tell_what_was_wanted_and_seen(heard: list[Event]) -> None:
-    require(recorded("healthy"), Leader(), RaftPeers(3, ("consul",)), within=240)
+    require(with_votes(recorded("healthy")), Leader(), RaftPeers(3, ("consul",)), within=240)
     first, second = cast("list[CheckEvent]", heard)
     assert (first.name, first.held, first.tries) == ("Leader", True, 1)
     assert first.wanted == Leader().wanted

@@ -12,6 +12,7 @@ from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.checks.registration import unresolved
 from nomad_testkit.errors import HostError
+from nomad_testkit.wait import Ok
 
 
 def addresses_and_names() -> Cases:
@@ -43,8 +44,13 @@ def jobs() -> Cases:
     def after_change(seconds: float) -> Any:
         freshness = stub(seconds_left_of=lambda *_: seconds, **{"outages.objection.return_value": None})
         running = recorded("web-running")
-        with patch.object(scheduling, "Freshness", lambda *_: freshness):
-            return scheduling.AllocationsRunning(running.job)._look(running)
+        view = scheduling.observe_job(running, running.job)
+        with (
+            patch.object(scheduling, "Freshness", lambda *_: freshness),
+            patch.object(scheduling, "observe_job", lambda *_, **__: view),
+            patch.object(scheduling.AllocationsRunning, "judge", lambda *_: Ok("")),
+        ):
+            return scheduling.AllocationsRunning(cluster.job)._look(cluster)
 
     yield passes("its results are fresh", after_change(0))
     yield waits("its results are older than a change", after_change(5))

@@ -4,7 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import RecordedCluster, recorded
+from recorded_cluster import RAFT_CONFIGURATION, recorded, with_votes
 from verdicts import broken, everyone, first, pending
 
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, Leader, NotSplit, RaftPeers, raft
@@ -19,20 +19,6 @@ APART = f"{ON_A} sees only itself; {ON_B} sees only itself; {ON_C} sees only its
 SPLIT = Broken(f"consul is split: {APART}; nomad is split: {APART}")
 DIFFERS = f"differs between servers: 1 on {ON_A}; 3 on {ON_B}; 3 on {ON_C}"
 EXPECT = "bootstrap_expect 3 on every server"
-
-
-CONFIGURATION = "/v1/operator/raft/configuration?stale=true"
-
-
-def with_votes(cluster: RecordedCluster, without: str = "") -> RecordedCluster:
-    """The recordings have no Raft configuration."""
-    for agent in cluster.agents:
-        peers = [
-            {"Node": host.instance_id, "Address": host.rpc_address(agent), "Voter": host.instance_id != without}
-            for host in cluster.servers
-        ]
-        cluster.with_answer(agent, CONFIGURATION, {"Servers": peers})
-    return cluster
 
 
 @pytest.fixture(autouse=True)
@@ -87,7 +73,7 @@ def test_each_peer_needs_its_vote_unless_it_is_a_read_replica(agent: Any) -> Non
 
 def test_votes_that_the_token_may_not_read_are_reported_as_unchecked() -> None:
     cluster = recorded("healthy")
-    cluster.answers["nomad"][CONFIGURATION] = {"*": {"status": 403, "body": "Permission denied"}}
+    cluster.answers["nomad"][RAFT_CONFIGURATION] = {"*": {"status": 403, "body": "Permission denied"}}
     expected = Ok("nomad: 3 peers on every server; the token may not read their votes")
     assert RaftPeers(3, ("nomad",)).verdict(cluster) == expected
 
