@@ -33,4 +33,5 @@ class ServiceCheck(Check[ObservationT]):
         names = own_jobs_of(cluster).services()
         if not names or self.service.lower() in map(str.lower, names):
             return verdict
-        return replace(verdict, seen=f"{verdict.seen}; the test's jobs register only {', '.join(names)}")
+        # Not in the first line, which acceptances hold.
+        return replace(verdict, seen=f"{verdict.seen}\n    the test's jobs register only {', '.join(names)}")

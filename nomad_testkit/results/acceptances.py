@@ -9,7 +9,7 @@ from datetime import UTC, date, datetime
 from itertools import chain
 from pathlib import Path
 
-from nomad_testkit.results.coverage import Item, reworded
+from nomad_testkit.results.coverage import Item, reworded, without_check_output
 from nomad_testkit.results.result import OF_THE_PLAN, ONCE, PASSED, Result, id_of
 
 _DESTRUCTION = re.compile(r"\bis (destroyed|replaced)\b")
@@ -110,9 +110,18 @@ class Matcher:
         """Yield the acceptances of each item, and then those of each sentence of release 0.7."""
         if result.is_fatal:
             return
-        yield [self._covering(result, Item(value)) for value in result.values]
+        yield [
+            self._covering(result, Item(value)) or self._covering(result, Item(without_check_output(value)))
+            for value in result.values
+        ]
         if not result.needs_items:
-            yield [self._by_value.get((result.id, reworded(sentence)), []) for sentence in result.sentences]
+            yield [
+                self._with_value(result, sentence) or self._with_value(result, without_check_output(sentence))
+                for sentence in result.sentences
+            ]
+
+    def _with_value(self, result: Result, sentence: str) -> list[Accepted]:
+        return self._by_value.get((result.id, reworded(sentence)), [])
 
     def _covering(self, result: Result, item: Item) -> list[Accepted]:
         id, items = result.id, [item]

@@ -17,6 +17,7 @@ REWORDED = {
 }
 """For each of our messages that has changed, a pattern of its earlier words, and today's. Rows are never removed."""
 
+_CHECK_OUTPUT = re.compile(r"(: check .+? is critical): .+")
 _PLACE = re.compile(r"on (?:(\d+|some) of )?(\S+): ")
 _PORTS = re.compile(r"((?:is gone, was|is new:) (?:tcp|udp|icmp|other)) (\d{1,5})(?:-(\d{1,5}))?\b")
 _KEPT = re.compile(r"; still (?=allowed on )")
@@ -30,6 +31,15 @@ def reworded(text: str) -> str:
     for earlier, today in REWORDED.items():
         text = re.sub(earlier, today, text)
     return text
+
+
+def without_check_output(text: str) -> str:
+    """Return a text as releases up to 0.9 had it, which did not ask a client for the output of its health check.
+
+    >>> without_check_output("<clients-#>: check 'alive' is critical: HTTP GET #: 404 Not Found")
+    "<clients-#>: check 'alive' is critical: no output"
+    """
+    return _CHECK_OUTPUT.sub(r"\1: no output", text)
 
 
 class Item:

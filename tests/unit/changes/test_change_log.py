@@ -175,5 +175,5 @@ def test_a_wrong_name_of_a_service_gets_those_of_the_tests_jobs() -> None:
     cluster = recorded("web-running").with_answer("consul", "/v1/health/service/store?stale=", [])
     vars(cluster)["_own_jobs"] = own = OwnJobs()
     own.submitted.append(cluster.job)
-    hint = f"0 instances, on no node; the test's jobs register only {cluster.job.services[0]}"
+    hint = f"0 instances, on no node\n    the test's jobs register only {cluster.job.services[0]}"
     assert Registered("store", 1).verdict(cluster) == pending(hint)
