@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import TypeVar
 
+from nomad_testkit.checks.causes import explained_state
+from nomad_testkit.checks.scheduling import why_no_place
 from nomad_testkit.cluster.check import Check, ClusterView, NotLookedAt, Verdict, own_jobs_of
 from nomad_testkit.cluster.freshness import Settling, Unnoticed
+from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Pending
 
@@ -26,12 +30,21 @@ class ServiceCheck(Check[ObservationT]):
         return [*own.owners(self.service), *own.followed(self.service)]
 
     def _look(self, cluster: ClusterView) -> Verdict | NotLookedAt:
-        """A name that none of the test's jobs registers may be a mistake, such as a job's name for its service's."""
         verdict = super()._look(cluster)
         if not isinstance(verdict, Pending) or isinstance(verdict, Settling | Unnoticed) or self.service in _OF_AGENTS:
             return verdict
-        names = own_jobs_of(cluster).services()
-        if not names or self.service.lower() in map(str.lower, names):
-            return verdict
         # Not in the first line, which acceptances hold.
-        return replace(verdict, seen=f"{verdict.seen}\n    the test's jobs register only {', '.join(names)}")
+        return replace(verdict, seen="\n    ".join([verdict.seen, *self._hints(cluster)]))
+
+    def _hints(self, cluster: ClusterView) -> Iterator[str]:
+        """Yield why there may be no instance: a job's name is taken for its service's, or the job has no place."""
+        own = own_jobs_of(cluster)
+        names = own.services()
+        if names and self.service.lower() not in map(str.lower, names):
+            yield f"the test's jobs register only {', '.join(names)}"
+        for job in own.owners(self.service):
+            if job.launches or job.history.allocation_ids:
+                continue
+            with suppress(AgentApiError):
+                if why := why_no_place(explained_state(cluster, job.nomad, job, stale=True)):
+                    yield f"{job.id} is not placed: {why}"

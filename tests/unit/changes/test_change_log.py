@@ -177,3 +177,14 @@ def test_a_wrong_name_of_a_service_gets_those_of_the_tests_jobs() -> None:
     own.submitted.append(cluster.job)
     hint = f"0 instances, on no node\n    the test's jobs register only {cluster.job.services[0]}"
     assert Registered("store", 1).verdict(cluster) == pending(hint)
+
+
+def test_a_service_whose_job_has_no_place_gets_nomads_reason() -> None:
+    cluster = recorded("unplaceable-memory").with_answer("consul", "/v1/health/service/store?stale=", [])
+    job = cluster.job
+    job.spec["TaskGroups"][0]["Services"] = [{"Name": "store"}]
+    vars(cluster)["_own_jobs"] = own = OwnJobs()
+    own.submitted.append(job)
+    verdict = Registered("store", 1).verdict(cluster)
+    assert verdict == pending(f"0 instances, on no node\n    {job.id} is not placed: ")
+    assert verdict == pending("memory")
