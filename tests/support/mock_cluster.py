@@ -84,10 +84,15 @@ class MockCluster:
             {"Name": one["Name"], "Voter": one["Name"] not in self.non_voters, "Leader": one is servers[0], **state}
             for one in servers
         ]
+        raft = [
+            {"Node": one["Name"], "Address": peer, "Voter": one["Voter"]}
+            for one, peer in zip(health, peers, strict=True)
+        ]
         visible = [member for member in self.members if member["Name"] not in self.hidden]
         answers = {
             "status/leader": peers[0],
             "status/peers": peers,
+            "operator/raft/configuration": {"Servers": raft},
             "operator/autopilot/health": {"Healthy": True, "Servers": health},
             "agent/members": {"ServerRegion": "global", "Members": servers} if agent == "nomad" else visible,
             "nodes": self.nodes,
