@@ -61,8 +61,10 @@ def lose(cluster: Cluster, share: float, hosts: Sequence[Host]) -> Fault:
     """Make the fault that drops a random share of the packets that hosts receive from others of the cluster."""
     chosen = checked_hosts(cluster, hosts)
     lost = round(number("share of packets to lose", share, least=0.001, most=1) * 1000)
-    rules = {host: _from(others(cluster, host), f"numgen random mod 1000 < {lost} drop") for host in chosen}
-    note = partial(impact.note_partition, cluster, chosen, cluster.hosts) if lost == 1000 else None
+    # nft refuses to compare with a number that numgen cannot draw.
+    drop = "drop" if share == 1 else f"numgen random mod 1000 < {min(lost, 999)} drop"
+    rules = {host: _from(others(cluster, host), drop) for host in chosen}
+    note = partial(impact.note_partition, cluster, chosen, cluster.hosts) if share == 1 else None
     return filtered(cluster, rules, f"lose {share:.1%} of what {listed(chosen)} gets from the cluster", note)
 
 
