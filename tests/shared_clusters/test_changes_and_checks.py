@@ -36,6 +36,8 @@ from nomad_testkit.checks import (
 from nomad_testkit.cluster.check import Settling, seen_in, verdicts
 from nomad_testkit.cluster.freshness import Unnoticed
 from nomad_testkit.faults import Faults
+from nomad_testkit.operations import traffic
+from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE
 
 pytestmark = pytest.mark.nomad_topology("colocated", "encrypted")
 
@@ -541,3 +543,18 @@ def test_only_the_instances_of_the_tests_jobs_count(case: Case) -> None:
     eventually("its tasks", lambda: len(job.running()) == len(PROVIDERS))
     judge_all(cluster, dict.fromkeys(checks(1), False), lambda: has_taken_effect(case, job))
     other.require(*checks(1), within=SECONDS)
+
+
+@pytest.mark.parametrize("outcome", [SOUND])
+def test_traffic_reaches_only_the_instances_of_the_tests_jobs(case: Case) -> None:
+    cluster, names = case.cluster, [f"{case.name}-{provider}" for provider in PROVIDERS]
+    other = Cluster.from_description(cluster.describe(), target=cluster.target)
+    case.blocks.callback(other.close)
+    twin = Case(other, SOUND, case.name, case.blocks)
+    twin.healthy(twin.submit())
+    job = case.submit()  # no check has seen its allocations
+    flows = [case.blocks.enter_context(traffic(cluster, name, within=SECONDS)) for name in names]
+    job.stop()
+    eventually(
+        "requests without an instance", lambda: all(NO_INSTANCE in {loss.cause for loss in one.losses} for one in flows)
+    )

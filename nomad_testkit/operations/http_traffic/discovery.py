@@ -3,21 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.agents.inventory import with_port
-from nomad_testkit.checks.own_instances import allocations_of
 from nomad_testkit.checks.service_health import ServiceInstance, nomad_registrations, service_instances
-from nomad_testkit.cluster.check import own_jobs_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, did_you_mean
-from nomad_testkit.jobs.job import Job
+from nomad_testkit.jobs.own_jobs import OwnJobs
 from nomad_testkit.jobs.services import services_of
+from nomad_testkit.operations.http_traffic.ownership import Ownership
 
 
 @dataclass(frozen=True)
@@ -36,15 +34,14 @@ class Endpoint:
 class Discovery:
     """Looks a service up in Consul or in Nomad, whichever lists it first, through any server that responds."""
 
-    def __init__(self, cluster: Cluster, service: str) -> None:
+    def __init__(self, cluster: Cluster, service: str, jobs: OwnJobs | None = None) -> None:
+        """Of a name that the test's `jobs` register, it lists only their instances."""
         self._cluster, self._service = cluster, service
+        self._ownership = Ownership(cluster, service, jobs or OwnJobs())
         self._providers: tuple[AgentName, ...] = cluster.agents
         self._apis: dict[AgentName, Any] = {}
         self._passed: set[str] = set()
         self._nodes: dict[str, Listed] = {}
-        self._owners: list[Job] = []
-        self._foreign: set[str] = set()
-        """The allocations that are known not to be those of the owners."""
 
     def passing(self) -> tuple[Endpoint, ...]:
         """List the instances that pass their checks. Raises AgentApiError, and DeployError while no server runs.
@@ -58,38 +55,21 @@ class Discovery:
                 self._apis[provider] = leader.api(provider) if leader else getattr(self._cluster, provider)
             try:
                 found = (self._in_consul if provider == "consul" else self._in_nomad)(self._apis[provider])
-                found = self._own(found)
             except AgentApiError as error:
                 del self._apis[provider]
                 refusal = error
                 continue
-            if found:
+            if found := [endpoint for endpoint in found if self._ownership.admits(endpoint.allocation)]:
                 self._providers = (provider,)
                 return tuple(sorted(found, key=str))
         if refusal:
             raise refusal
         return ()
 
-    def _own(self, endpoints: list[Endpoint]) -> list[Endpoint]:
-        """Of a name that the test's jobs register or have registered, keep only their instances."""
-        new = [job for job in own_jobs_of(self._cluster).owners(self._service) if job not in self._owners]
-        if new:
-            self._owners, self._foreign = [*self._owners, *new], set()
-        if not self._owners:
-            return endpoints
-        listed = {endpoint.allocation for endpoint in endpoints}
-        if listed - allocations_of(self._owners) - self._foreign:
-            with suppress(AgentApiError):  # the known instances go on getting requests while Nomad elects a leader
-                for job in self._owners:
-                    job.history.see(job.all_allocations())
-                self._foreign |= listed - allocations_of(self._owners)
-        own = allocations_of(self._owners)
-        return [endpoint for endpoint in endpoints if endpoint.allocation in own]
-
     def explain_absence(self) -> str:
         """Say why no instance is listed. Raises AgentApiError."""
         known = {name for provider in self._providers for name in getattr(self._cluster, provider).services()}
-        if self._service in known and self._foreign:
+        if self._service in known and self._ownership.has_refused:
             return "no instance of the test's jobs passes its checks"
         if self._service in known:
             return "no instance passes its checks"

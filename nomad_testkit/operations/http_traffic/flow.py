@@ -14,11 +14,13 @@ from urllib.parse import urlsplit
 
 from requests.utils import requote_uri
 
+from nomad_testkit.cluster.check import own_jobs_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.steps import note_hosts
 from nomad_testkit.errors import AgentApiError, CheckFailed, TestkitError, UsageError, WaitTimeout
 from nomad_testkit.events import CheckEvent, Event, StepEvent, TrafficEvent, WaitEvent, emit, listen, steps_under_way
 from nomad_testkit.faults.arguments import number
+from nomad_testkit.jobs.own_jobs import OwnJobs
 from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.operations.http_traffic.discovery import AllocationWatch, Discovery, Endpoint
 from nomad_testkit.operations.http_traffic.results import Attempt, Loss, Results, unexcused
@@ -57,12 +59,21 @@ class _InFlight(NamedTuple):
 class Traffic:
     """The requests to one service, so far or in all; see `traffic`."""
 
-    def __init__(self, cluster: Cluster, service: str, request: Request, *, rate: float, timeout: float) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        service: str,
+        request: Request,
+        *,
+        rate: float,
+        timeout: float,
+        jobs: OwnJobs | None = None,
+    ) -> None:
         self.service = service
         """The service's name, or its URL without the query."""
         self._cluster, self._interval = cluster, 1 / rate
         self._routes = Routes(cluster, request, timeout=timeout)
-        self._discovery = None if request.address else Discovery(cluster, service)
+        self._discovery = None if request.address else Discovery(cluster, service, jobs)
         self._endpoints: Sequence[Endpoint] = [Endpoint(request.address, request.port)] if request.address else []
         self._listed = 0.0
         self._served: set[str] = set()
@@ -316,8 +327,9 @@ def traffic(
     """Send `rate` GET requests a second to a service during a `with` block, and record which of them are lost.
 
     `service` is the name of a service in Consul or Nomad, whose passing instances get `path` in turn, or the URL of a
-    load balancer. Each request has a new connection and is never retried. It is lost unless a complete response with a
-    status below 400 arrives within `timeout` seconds. Nothing on the cluster is changed.
+    load balancer. Of a name that the test's jobs register, only their instances count. Each request has a new
+    connection and is never retried. It is lost unless a complete response with a status below 400 arrives within
+    `timeout` seconds. Nothing on the cluster is changed.
 
     Raises CheckFailed if the service does not respond `within` so many seconds before the block, and after the block if
     the senders failed; UsageError for a bad argument. Lost requests raise only in `Traffic.require_no_loss`.
@@ -331,7 +343,8 @@ def traffic(
     rate = number("rate", rate, least=0.1, most=100, unit="requests a second")
     timeout, within = number("timeout", timeout, least=0.1, unit="s"), number("within", within, least=0, unit="s")
     with ExitStack() as stack:
-        flow = Traffic(stack.enter_context(own_copy(cluster)), name, request, rate=rate, timeout=timeout)
+        own = stack.enter_context(own_copy(cluster))
+        flow = Traffic(own, name, request, rate=rate, timeout=timeout, jobs=own_jobs_of(cluster))
         stack.callback(listen(flow._hear))
         stack.callback(flow._stop, at_once=True)
         flow._start(within)
