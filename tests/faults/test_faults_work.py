@@ -6,11 +6,15 @@ The bundled tests are imported, so that they and these share a cluster.
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import pytest
+from eventually import eventually
 
 from nomad_testkit import Cluster, Host
-from nomad_testkit.checks import NodesReady, SameNodes, node_ids
+from nomad_testkit.agents.agent import AgentName
+from nomad_testkit.checks import NodesReady, RaftPeers, SameNodes, leader_of, node_ids
+from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.errors import CheckFailed, FaultError
 from nomad_testkit.faults import Faults
 from nomad_testkit.scenarios.reboot.hosts import reboot_clients, reboot_servers
@@ -219,3 +223,26 @@ def test_no_server_is_rebooted_after_one_that_stays_down(nomad_cluster: Cluster)
         reboot_servers(nomad_cluster, [broken, *others], within=120)
     assert caught.value.__notes__ == [f"not rebooted, to keep the quorum: {', '.join(host.name for host in others)}"]
     assert [host.run(boot).stdout for host in others] == boots
+
+
+@pytest.mark.extensive
+@pytest.mark.parametrize("agent", ["consul", "nomad"])
+def test_raft_peers_waits_for_the_vote_of_a_server_that_comes_back(
+    nomad_cluster: Cluster, nomad_faults: Faults, agent: AgentName
+) -> None:
+    leader, check = leader_of(nomad_cluster, agent), RaftPeers(3, (agent,))
+    follower = next(host for host in servers_of(nomad_cluster, agent) if host != leader)
+    api, address = leader.api(agent), follower.rpc_address(agent)
+
+    def peers() -> list[dict[str, Any]]:
+        return list(api.get("/v1/operator/raft/configuration")["Servers"])
+
+    def has_passed() -> bool:
+        verdict = check.verdict(nomad_cluster)
+        assert not verdict or [peer["Voter"] for peer in peers()] == [True] * 3
+        return bool(verdict)
+
+    [peer_id] = [peer["ID"] for peer in peers() if peer["Address"] == address]
+    with nomad_faults.stop(agent, follower):
+        api.delete("/v1/operator/raft/peer", id=peer_id)
+    eventually("its vote", has_passed)

@@ -60,7 +60,7 @@ class RecordedHost(Host):
         super().__init__(instance, address=address, ssh_user="admin", key_path=Path("no-key"), agents=agents)
         self.answers = answers
         self.nomad._session.mount("http://", Replay(answers.setdefault("nomad", {}), instance_id))
-        self.consul._session.mount("http://", Replay(answers.get("consul", {}), instance_id))
+        self.consul._session.mount("http://", Replay(answers.setdefault("consul", {}), instance_id))
 
     def run(self, command: str, *, timeout: float = 60.0, check: bool = True, sudo: bool = False) -> CommandResult:
         return CommandResult(0, answer_of(self.instance_id, self.answers["run"][command]), "")

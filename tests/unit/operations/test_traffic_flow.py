@@ -20,6 +20,7 @@ from nomad_testkit.errors import AgentApiError, CheckFailed, UsageError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.jobs.history import JobHistory
+from nomad_testkit.jobs.own_jobs import OwnJobs
 from nomad_testkit.operations import Traffic, traffic
 from nomad_testkit.operations.http_traffic import flow as traffic_flow
 from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
@@ -206,18 +207,23 @@ def test_an_instance_that_falls_behind_gets_ever_fewer_requests(
     assert began == [0, 1, 2, 3, 4, 12, 28, 60]
 
 
-def test_discovery_lists_only_the_instances_of_the_tests_jobs(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    job = Mock(services=["web"], history=JobHistory())
+def test_discovery_lists_only_the_instances_of_the_tests_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+    job = Mock(id="web", namespace="default", services=["web"], history=JobHistory())
     job.with_dispatched.return_value = [job]
-    job.all_allocations.return_value = [{"ID": "own", "ClientStatus": "running"}]
-    own, foreign = Endpoint("10.0.0.1", 80, allocation="own"), Endpoint("10.0.0.2", 80, allocation="foreign")
-    monkeypatch.setattr(Cluster, "leader", lambda *_: Mock())
-    monkeypatch.setattr(Discovery, "_in_consul", lambda *_: [own, foreign])
-    discovery = Discovery(cluster, "web")
-    assert discovery.passing() == (own, foreign)
-    with cluster._own_jobs.running(job):
-        assert discovery.passing() == (own,)
-    assert discovery.passing() == (own,)  # the name stays the test's
-    assert job.all_allocations.call_count == 1
+    jobs_of = {
+        "own": {"Namespace": "default", "ID": "web", "ParentID": ""},
+        "child": {"Namespace": "default", "ID": "web/periodic-1", "ParentID": "web"},
+        "twin": {"Namespace": "other", "ID": "web", "ParentID": ""},
+    }
+    endpoints = tuple(Endpoint("10.0.0.1", port, allocation=name) for port, name in enumerate([*jobs_of, ""]))
+    silent, server = Mock(), Mock()
+    silent.nomad.get.side_effect = AgentApiError("nomad", "/v1/allocation", None, "no answer in time")
+    server.nomad.get.side_effect = lambda path, **_: {"Job": jobs_of[path.rpartition("/")[2]]}
+    monkeypatch.setattr(Discovery, "_in_consul", lambda *_: endpoints)
+    jobs = OwnJobs()
+    discovery = Discovery(Mock(agents=["consul"], nomad_servers=[silent, server]), "web", jobs)
+    assert discovery.passing() == endpoints
+    with jobs.running(job):
+        assert discovery.passing() == endpoints[:2]
+    assert discovery.passing() == endpoints[:2]  # the name stays the test's
+    assert server.nomad.get.call_count == len(jobs_of)
