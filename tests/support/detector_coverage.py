@@ -26,6 +26,7 @@ TESTS = [
     *(f"tests/unit/{package}" for package in FLOORS),
     *(f"tests/unit/nightly/test_{name}.py" for name in ("change_lines", "host_news", "job_changes")),
     *(f"tests/unit/provision/terraform/test_{name}.py" for name in ("rendered", "rollout_change")),
+    "tests/unit/changes",
     "tests/unit/test_detectors.py",
     "tests/releases/test_stored_failures.py",
 ]
