@@ -350,4 +350,4 @@ def test_the_last_output_outlives_the_block_until_the_test_ends(nomad_cluster: C
         wait_until("its greeting", lambda: "hello" in "".join(job.logs().values()), within=SECONDS)
     assert job in nomad_cluster._own_jobs.of_test()
     job.note_tasks(error := AssertionError())
-    assert "| goodbye" in full_message(error)
+    assert "| goodbye" in "\n".join(error.__notes__)
