@@ -45,6 +45,11 @@ def remove_abandoned() -> None:
         lock.release()
 
 
+def is_scratch(name: str) -> bool:
+    """Return whether a directory has the name of one, of any process."""
+    return name.startswith(_PREFIX)
+
+
 def with_users_paths(text: str) -> str:
     """Replace each path in a snapshot by that of its original."""
     if _PREFIX not in text:

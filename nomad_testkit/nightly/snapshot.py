@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import glob
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import chdir, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,14 +17,17 @@ from nomad_testkit.errors import TestkitError, os_errors_as
 from nomad_testkit.files.git.command import answer, repository_of
 from nomad_testkit.files.private import private_folder
 from nomad_testkit.files.scratch import shown_path
-from nomad_testkit.files.snapshot import Signature, Snapshot, signature_of, signatures_of
+from nomad_testkit.files.signatures import Signature, signature_of, signatures_of
+from nomad_testkit.files.snapshot import Snapshot
+from nomad_testkit.nightly.editable import importing_from
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.preflight import preflight
 from nomad_testkit.nightly.project import Project, read_project
 from nomad_testkit.nightly.review.needs import ProjectNeeds
+from nomad_testkit.nightly.review.outside_git import inputs_outside_git
+from nomad_testkit.nightly.review.reach import Reach
 from nomad_testkit.nightly.review.rule import Rule
-from nomad_testkit.nightly.review.tree import Repository
-from nomad_testkit.nightly.revisions.untracked import files_in
+from nomad_testkit.nightly.review.tree import LITTER, Repository, own_outputs
 from nomad_testkit.nightly.rows import new_row, row_plan
 from nomad_testkit.report.origin import origin
 from nomad_testkit.results.result import FAILED, STEP, Result
@@ -46,10 +50,16 @@ class Checkout:
         with suppress(TestkitError, OSError):  # only a review needs git, and reports why it fails
             self.repository = Repository(self.top, [one.planned for one in night.examples])
         self._commit = answer(self.top, "rev-parse", "HEAD")
-        self._tracked = signatures_of(self.top / name for name in (self.repository.index if self.repository else ()))
-        self._linked: dict[Path, Signature] = {}
-        self._outside: set[Path] = set()
-        self._outside_files: dict[Path, Signature] = {}
+        self._inputs: dict[Path, Signature] = {}
+        """All that the fingerprint stands for."""
+        if self.repository:
+            self._inputs = signatures_of(self.top / name for name in self.repository.listing.tracked)
+            with suppress(OSError):  # then there is no fingerprint either
+                others = self.repository.inputs_outside_git()
+                self._inputs |= signatures_of(file for file in others if not LITTER.search(file.name))
+        self._live_inputs: Callable[[], Iterable[Path]] = tuple
+        """Lists the inputs that the night reads from outside of its snapshot."""
+        self._watched: dict[Path, Signature] = {}
 
     def enter_snapshot(self) -> Path:
         """Copy the files, and make the night read only the copy from now on. Return the top of the copy."""
@@ -58,20 +68,19 @@ class Checkout:
             private_folder(night.first.places.artifacts)  # so that it is linked
             needs = ProjectNeeds(self.top, [one.planned for one in night.examples], self.repository)
             snapshot = Snapshot(self.top, night.scratch(), needs)
-            self._linked = signatures_of(needs.inputs_in(snapshot.too_large))
+            linked = list(needs.inputs_in(snapshot.contents.too_large))
+            self._watched = signatures_of(linked)
             self._require_unchanged()
             night.resources.enter_context(_working_in(snapshot, night))
             _read_again(night, snapshot)
-            with suppress(TestkitError):
-                rule = Rule(snapshot.place_of(self.top), [one.planned for one in night.examples], {})
-                self._outside = {path for reach in rule.reaches.values() for path in reach.outside}
-            self._outside_files = self._files_outside()
+            self._live_inputs = partial(_live_inputs, snapshot, linked, self._reaches_from(snapshot), night)
+            self._watched = signatures_of(self._live_inputs()) | self._watched
         night.first.origin = origin(os.environ, Path.cwd())
         return snapshot.place_of(self.top)
 
     def changed_inputs(self) -> list[Result]:
         """Return a failure if an input that the snapshot does not have has changed since the start."""
-        before, now = self._linked | self._outside_files, signatures_of(self._linked) | self._files_outside()
+        before, now = self._watched, signatures_of(self._live_inputs())
         changed = sorted(shown_path(path) for path in {*before, *now} if before.get(path) != now.get(path))
         if not changed:
             return []
@@ -80,15 +89,29 @@ class Checkout:
         return [Result(STEP, "the inputs", FAILED, cause, remedy, is_fatal=True)]
 
     def _require_unchanged(self) -> None:
-        edited = [path for path, signature in self._tracked.items() if signature_of(path) != signature]
+        edited = [path for path, signature in self._inputs.items() if signature_of(path) != signature]
         if edited or answer(self.top, "rev-parse", "HEAD") != self._commit:
             what = shown_path(edited[0]) if edited else "HEAD"
             raise TestkitError(f"{what} changed while the snapshot was taken; run the command again")
 
-    def _files_outside(self) -> dict[Path, Signature]:
-        patterns = (glob.escape(str(path)).replace("[*]", "*") for path in self._outside)
-        paths = (Path(match) for pattern in patterns for match in glob.glob(pattern))  # noqa: PTH207 - it is absolute
-        return signatures_of(file for path in paths for file in files_in(path))
+    def _reaches_from(self, snapshot: Snapshot) -> Mapping[str, Reach]:
+        """Follow the project's paths again, as the night does now."""
+        examples, links = (
+            [one.planned for one in self._night.examples],
+            self.repository.links if self.repository else (),
+        )
+        try:
+            return Rule(snapshot.place_of(self.top), examples, {}, links).reaches
+        except TestkitError:  # only a review refuses what the rule cannot read
+            return {}
+
+
+def _live_inputs(snapshot: Snapshot, linked: list[Path], reaches: Mapping[str, Reach], night: Night) -> list[Path]:
+    """List the inputs that are too large for the snapshot, and those to which an absolute path leads."""
+    # Of the checkout's linked files and directories, `linked` has the inputs.
+    without = {path for path in snapshot.contents.linked if path.is_relative_to(snapshot.top)}
+    without.update(own_outputs(night.first.planned[0]), snapshot.top.parents)
+    return [*linked, *(file for file in inputs_outside_git(reaches, {}, without) if not snapshot.contains(file))]
 
 
 @contextmanager
@@ -96,6 +119,9 @@ def _working_in(snapshot: Snapshot, night: Night) -> Iterator[None]:
     before = dict(os.environ)
     moved = {name: snapshot.moved(value) for name, value in before.items() if name.startswith(_WITH_PATHS)}
     moved |= {f"{ENV_PREFIX}STATE": str(state_path().absolute()), f"{ENV_PREFIX}CACHE": str(Cache().root.absolute())}
+    moved |= importing_from(snapshot.top, snapshot.place_of(snapshot.top), before | moved)
+    if "TMPDIR" in before:  # it may be relative
+        moved["TMPDIR"] = tempfile.gettempdir()
     _forget_modules(lambda file: file.is_relative_to(snapshot.top) and snapshot.has(file))
     try:
         os.environ.update(moved)
@@ -108,7 +134,7 @@ def _working_in(snapshot: Snapshot, night: Night) -> Iterator[None]:
         _forget_modules(lambda file: file.is_relative_to(snapshot.place_of(snapshot.top)))
         with night.only_warning("what the run has written is not all copied into the checkout"):
             for file in snapshot.give_back():
-                night.warnings.append(f"the run has written {shown_path(file)}, but your later version is kept")
+                night.warnings.append(f"the run has changed {shown_path(file)}, but your later version is kept")
 
 
 def _forget_modules(is_meant: Callable[[Path], bool]) -> None:

@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.files.scratch import users_path
+from nomad_testkit.nightly.editable import importing_from
 from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Review
 from nomad_testkit.nightly.output.screen import Screen
@@ -91,6 +93,8 @@ def run_base_night(review: Review, first: ExampleRun, checkout: Path, amis: Mapp
     environ = {name: value for name, value in os.environ.items() if name != "GITHUB_ACTIONS"}
     environ |= {f"{ENV_PREFIX}STATE": str(state_path()), f"{ENV_PREFIX}CACHE": str(Cache().root.absolute())}
     environ |= session_for_child()
+    environ["PYTHONPATH"] = os.pathsep.join(moved(environ.get("PYTHONPATH", "").split(os.pathsep)))
+    environ |= importing_from(users_path(top), checkout, environ)
     for setting in (one for one in every_spelling() if one.variable in environ):
         environ[setting.variable] = "" if setting.name in left_out else moved(environ[setting.variable])
 

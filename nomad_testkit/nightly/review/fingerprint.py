@@ -8,16 +8,15 @@ import re
 import secrets
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields
-from itertools import chain, islice
 from operator import attrgetter
 
 from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.files.formats import this_release
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Request
+from nomad_testkit.nightly.review.outside_git import MOST_INPUTS
 from nomad_testkit.nightly.review.reach import ACCEPTANCES, BASELINE, TEMPLATE, TESTS
 from nomad_testkit.nightly.review.tree import LITTER, Repository, Tree
-from nomad_testkit.nightly.revisions.untracked import files_in
 from nomad_testkit.report.closing import listed
 from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.values import digest
@@ -30,7 +29,7 @@ _NOT_FOR_BUILDS = (
     *("servers", "clients", "var", "var_file", "provider_version", "terraform", "more_examples"),
     *("tests", "baseline", "audit_strict", "audit_waivers", *JOBS),
 )
-_MOST_FILES, _MOST_BYTES = 5000, 2**30
+_MOST_BYTES = 2**30
 _THIS_PROCESS = secrets.token_hex()
 """Stands for more than that, such as all of /tmp around a template, so that nothing is reused."""
 _OF_WORKFLOWS = {*SUBJECTS, *OF_EXAMPLE} - {*_NO_INPUTS, "ami", "amis"}
@@ -71,12 +70,13 @@ def needs_build(setting: str) -> bool:
 def not_compared(repository: Repository) -> Iterator[str]:
     """Yield a line for each kind of input of which the base gets today's value."""
     reaches = repository.rule.reaches
-    outside = {path for reach in reaches.values() for path in reach.outside if any(files_in(path))}
+    names = {os.path.relpath(file, repository.top) for file in repository.inputs_outside_git()}
+    outside = {name for name in names if name.startswith("../")}
     variables = {name for part in reaches for name in _variables(repository, part)}
     variables |= {one.variable for one in every_spelling() if one.name in _OF_WORKFLOWS} & os.environ.keys()
     kinds = {
-        "ignored by git": {name for name, parts in repository.ignored.items() if parts and not LITTER.search(name)},
-        "outside the repository": {os.path.relpath(path, repository.top) for path in outside},
+        "ignored by git": {name for name in names - outside if not LITTER.search(name)},
+        "outside the repository": outside,
         "from the environment": variables,
     }
     for kind, names in kinds.items():
@@ -94,10 +94,8 @@ def _variables(repository: Repository, part: str) -> list[str]:
 def _beyond_git(repository: Repository, part: str) -> Iterator[str]:
     """These may be secret, so each adds only a short digest."""
     yield from (f"{name}={digest(os.environ[name])}" for name in _variables(repository, part))
-    ignored = [repository.top / name for name, parts in repository.ignored.items() if part in parts]
-    paths = [*ignored, *repository.rule.reaches[part].outside]
-    files = list(islice(chain.from_iterable(map(files_in, paths)), _MOST_FILES))
-    if len(files) == _MOST_FILES or sum(file.stat().st_size for file in files) > _MOST_BYTES:
+    files = repository.inputs_outside_git(part)
+    if len(files) == MOST_INPUTS or sum(file.stat().st_size for file in files) > _MOST_BYTES:
         yield _THIS_PROCESS
         return
     for file in files:

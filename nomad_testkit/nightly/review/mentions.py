@@ -30,6 +30,8 @@ _IMPLIED = {
 }
 """What Ansible, make and git read without being told."""
 _IMPORT = re.compile(r"(?m)^[ \t]*(?:from|import) \.*([\w.]+)")
+_READ_BY_FUNCTION = re.compile(r'\b(?:template)?file\w*\(\s*("[^"\n]*")')
+_READ_BY_PACKER = re.compile(r'\b(?:scripts?|sources?|playbook_files?)"?\s*[=:]\s*("[^"\n]*"|\[[^\]]*\])')
 _VARIABLE = re.compile(r"""(?:\$\{?|env(?:iron(?:\.get)?)?[ (\[,"'`]+)([A-Za-z_]\w*)""")
 
 
@@ -50,6 +52,16 @@ def paths_in(text: str) -> set[str]:
     words.update(name.replace(".", "/") + suffix for name in _IMPORT.findall(text) for suffix in ("", ".py"))
     words.update(name for pattern, names in _IMPLIED.items() if re.search(pattern, text) for name in names)
     return words
+
+
+def absolute_paths_in(text: str, *, is_of_packer: bool) -> set[str]:
+    """Return the absolute paths that HCL's functions read, and those that Packer uploads or runs.
+
+    >>> sorted(absolute_paths_in('scripts = ["/a.sh", "b.sh"]\\ninline = ["/bin/true", file("/c")]', is_of_packer=True))
+    ['/a.sh', '/c']
+    """
+    values = _READ_BY_FUNCTION.findall(text) + (_READ_BY_PACKER.findall(text) if is_of_packer else [])
+    return set(re.findall(r'"(/[^"$]+)"', " ".join(values)))
 
 
 def variables_in(text: str) -> set[str]:

@@ -9,7 +9,8 @@ from collections.abc import Iterable, Iterator
 from functools import cache, cached_property
 from pathlib import Path
 
-from nomad_testkit.nightly.review.mentions import paths_in, variables_in
+from nomad_testkit.files.snapshot_plan import MOST_LEVELS
+from nomad_testkit.nightly.review.mentions import absolute_paths_in, paths_in, variables_in
 from nomad_testkit.nightly.revisions.untracked import is_by_product
 
 TEMPLATE, TESTS = "template", "tests"
@@ -22,6 +23,10 @@ DOCUMENT = re.compile(
 _RUNS_HERE = re.compile(r'"(shell-local|local-exec|ansible|external[\w-]*)"')
 _LEADS_OUT = re.compile(r"\.\./|file\(|\.(md|tf|nomad)")
 _HAS_A_NAME = re.compile(r"\w").search
+_BEGINS_WITH_A_NAME = re.compile(r"(\.\./)*\.?\w")
+_PACKERS_OUTPUT = re.compile(r'\boutput"?\s*[=:]\s*"[^\n]*"')
+"""What a post-processor writes, such as the manifest."""
+_OF_THE_KERNEL = ("/dev/", "/proc/", "/sys/")
 _LARGEST = 2**20
 _SPACE = "__space__"
 
@@ -39,7 +44,7 @@ class Reach:
         self.runs_here = runs_here
         """Whether its scripts may run in the repository, and not only on hosts."""
         self.outside: set[Path] = set()
-        """Its files beyond the repository."""
+        """Its files, directories and globs beyond the repository."""
         self.variables: set[str] = set()
         self._paths: set[str] = set()
         self._basenames: set[str] = set()
@@ -75,9 +80,17 @@ class Reach:
             for file, is_named in self._files(path):
                 if (file, root, is_named) not in self._read:
                     self._read.add((file, root, is_named))
+                    self.add_link(file)
                     found = {os.path.realpath(file), *self._places(self._words(file, is_named), file.parent, root, cwd)}
+                    found.update(self._absolute_places(file, is_named))
                     todo += sorted(found - seen - {str(file)})
                     seen |= found - {str(file)}
+
+    def add_link(self, path: Path) -> None:
+        """Note where a path ends, if a link leads it out of the repository."""
+        target = Path(os.path.realpath(path))
+        if target != path and not path.is_relative_to(target) and not target.is_relative_to(self.top):
+            self._add_outside(target)
 
     def add_mentions(self, file: Path, cwd: Path) -> None:
         """Add only what one file mentions, except for the directories that hold the whole project."""
@@ -92,17 +105,21 @@ class Reach:
     def _files(self, path: str) -> Iterator[tuple[Path, bool]]:
         """Note a path, and yield its files and links, each with whether the path names it by itself."""
         self._paths.update((path, os.path.realpath(path)))
-        for match in sorted(glob.glob(glob.escape(path).replace("[*]", "*"), include_hidden=True)):  # noqa: PTH207
+        for match in matches_of(path):
             self._paths.add(match)
             yield Path(match), True
             if not match.startswith(f"{self.top}/"):  # the top has every file already
                 continue
             for folder, below, files in os.walk(match):
+                if folder.removeprefix(str(self.top)).count("/") > MOST_LEVELS:  # the snapshot refuses or links it
+                    below.clear()
                 below[:] = [name for name in below if name != ".git" and not is_by_product(Path(folder), name)]
                 yield from ((Path(folder, name), False) for name in sorted([*files, *below]))
 
     def _words(self, file: Path, is_named: bool) -> set[str]:
         text = _text_of(file)
+        if _is_of_packer(file):
+            text = _PACKERS_OUTPUT.sub("", text)
         self.runs_here |= bool(_RUNS_HERE.search(text))
         if re.search(r'(?m)^job\s+"', text) and not re.search(r"\bfile\w*\(", text):  # its paths are on the hosts
             return set()
@@ -112,6 +129,18 @@ class Reach:
             return set(filter(_HAS_A_NAME, paths_in(text)))  # a host's "." is not the repository
         self.variables |= variables_in(text)
         return paths_in(text)
+
+    def _absolute_places(self, file: Path, is_named: bool) -> Iterator[str]:
+        """Yield the absolute paths that a file reads on this machine. Most others that it has are those of hosts."""
+        text = _text_of(file) if is_named else ""
+        for place in map(os.path.normpath, absolute_paths_in(text, is_of_packer=_is_of_packer(file))):
+            if not Path(place).is_relative_to(self.top):
+                self._add_outside(Path(place))
+            yield place
+
+    def _add_outside(self, path: Path) -> None:
+        if not (self.top.is_relative_to(path) or f"{path}/".startswith(_OF_THE_KERNEL)):
+            self.outside.add(path)
 
     def _places(self, words: Iterable[str], folder: Path, root: Path, cwd: Path) -> Iterator[str]:
         """Yield each word as seen from each directory that it may be relative to."""
@@ -127,14 +156,18 @@ class Reach:
                 continue
             if found := re.search(r"\*.*/([\w-]+\.[\w.-]+)$", word):
                 self._basenames.add(found[1])
-            for start in starts:
-                place = os.path.normpath(os.path.join(start, re.sub(r"(^|/)\*\*.*", "", path)))  # noqa: PTH118
-                if f"{place}/".startswith(f"{self.top}/"):
-                    yield place
-                elif path.startswith("../") and os.path.isfile(place):  # noqa: PTH113 - never raises
-                    self.outside.add(Path(place))
-                elif first in folders and re.match(r"\w", path) and os.path.exists(place):  # noqa: PTH110
-                    self.outside.add(Path(place))  # beside a template or module that is outside itself
+            path = re.sub(r"(^|/)\*\*.*", "", path)
+            places = {os.path.normpath(os.path.join(start, path)) for start in starts}  # noqa: PTH118
+            inside = {place for place in places if f"{place}/".startswith(f"{self.top}/")}
+            yield from inside
+            # The second is beside a template or module that is outside itself.
+            if not (path.startswith("../") or (first in folders and re.match(r"\w", path))):
+                continue
+            for place in places - inside:
+                # ../modules of a subdirectory does not mean the checkout's neighbour of that name as well.
+                is_directory_meant = _BEGINS_WITH_A_NAME.match(path) and not any(map(matches_of, inside))
+                if os.path.isfile(place) or (is_directory_meant and matches_of(place)):  # noqa: PTH113 - never raises
+                    self._add_outside(Path(place))
 
     @cached_property
     def _globs(self) -> re.Pattern[str]:
@@ -143,6 +176,15 @@ class Reach:
     @cached_property
     def _parents(self) -> set[str]:
         return {path[: end.start()] for path in self._paths for end in re.finditer("/", path)}
+
+
+def matches_of(path: str) -> list[str]:
+    """List what exists of a path in which ``*`` is the only wildcard."""
+    return sorted(glob.glob(glob.escape(path).replace("[*]", "*"), include_hidden=True))  # noqa: PTH207
+
+
+def _is_of_packer(file: Path) -> bool:
+    return ".pkr." in file.name
 
 
 def _as_one_word(folder: re.Match[str]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import fnmatch
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 
@@ -29,9 +29,13 @@ _MOST_SCRIPTS = 500
 
 
 class Rule:
-    """The rule for one working tree, whose `files` have git's modes. Raises TestkitError and OSError."""
+    """The rule for one working tree, whose `files` have git's modes, and of which `links` are tracked.
 
-    def __init__(self, top: Path, examples: Sequence[tuple[Project, Plan]], files: Mapping[str, str]) -> None:
+    Raises TestkitError and OSError."""
+
+    def __init__(
+        self, top: Path, examples: Sequence[tuple[Project, Plan]], files: Mapping[str, str], links: Iterable[str] = ()
+    ) -> None:
         self._top, self._here = top, Path.cwd()
         self.reaches = {TEMPLATE: Reach(top), TESTS: Reach(top, runs_here=True)}
         self._beyond_jobs = Reach(top, runs_here=True)
@@ -58,6 +62,10 @@ class Rule:
         self._modules -= {above for one in (self._here, *self.build_folders) for above in (one, *one.parents)}
         if self.reaches[TEMPLATE].runs_here:
             self.build_folders.add(top)
+        for name in links:
+            if not (self.readers_of(name) or self.ignores(name)):  # so it may be anything
+                for reach in self.reaches.values():
+                    reach.add_link(top / name)
 
         self._scripts = Reach(top)  # CI may run any of them before a night
         scripts = [name for name, entry in files.items() if entry.startswith("100755") or _SCRIPT.search(name)]

@@ -6,20 +6,24 @@ import os
 import re
 import secrets
 import shutil
+import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache, cached_property
+from itertools import islice
 from pathlib import Path
 
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.git import check_out, git
 from nomad_testkit.files.git.command import SUBMODULE, Clone, answer
+from nomad_testkit.files.git.listing import listing_of
 from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.review.outside_git import MOST_INPUTS, inputs_outside_git
 from nomad_testkit.nightly.review.reach import TEMPLATE
 from nomad_testkit.nightly.review.rule import Rule
 from nomad_testkit.nightly.revisions.untracked import is_by_product
@@ -34,6 +38,8 @@ LITTER = re.compile(
     r"|(^|[/.])(log|DS_Store|coverage|nohup\.out|pyc|sw[op]|retry|tfplan|tfstate(\.backup)?)$|~$"
 )
 """The untracked caches, logs and files of editors, which count only if the project names them."""
+_GENERATED_MODULES = (".py", ".so")
+"""What `pip install -e` may have written into a package, such as its version."""
 _SHARED_INI = ("pyproject.toml", "tox.ini", "setup.cfg")
 
 
@@ -56,7 +62,11 @@ class Repository:
     def __init__(self, top: Path, examples: Sequence[tuple[Project, Plan]]) -> None:
         self.top, self.project, self._here = top, examples[0][0], Path.cwd()
         self.index = _entries(git(top, "ls-files", "--stage", "-z"))
-        self.rule, self._own = Rule(top, examples, self.index), own_outputs(self.project)
+        self.listing = listing_of(top)
+        self.links = [name for name in self.listing.tracked if os.path.islink(f"{top}/{name}")]  # noqa: PTH114
+        self.rule, self._own = Rule(top, examples, self.index, self.links), own_outputs(self.project)
+        if temporary := temporary_directory_in(top):
+            self._own.append(temporary)
         self.unavailable: dict[str, str] = {}
         """The inputs that `check_out` could not write as the working tree has them, and why."""
         self._ini_files = [*self.project.ini_files, self._here / OWN_INI]  # the branch may have deleted the last
@@ -128,7 +138,8 @@ class Repository:
             is_litter = LITTER.search(name) or rule.ignores(name)
             if not (is_litter or rule.build_folders.isdisjoint(path.parents)) and self.parts_with(name) >= {TEMPLATE}:
                 parts = parts | {TEMPLATE}
-            if not parts and (is_litter or rule.run_folders.isdisjoint(path.parents)):
+            is_used = name.endswith(_GENERATED_MODULES) or not rule.run_folders.isdisjoint(path.parents)
+            if not parts and (is_litter or not is_used):
                 continue
             if path.is_file():
                 found[name] = parts
@@ -136,6 +147,12 @@ class Repository:
                 names = [one.name for one in path.iterdir()]
                 todo += [f"{name}/{one}" for one in set(names) - _left_out(str(path), names)]
         return found
+
+    def inputs_outside_git(self, *parts: str) -> list[Path]:
+        """List those of some parts, or of all. The list ends at `MOST_INPUTS`."""
+        reaches = {part: self.rule.reaches[part] for part in parts or self.rule.reaches}
+        ignored = {self.top / name: readers for name, readers in self.ignored.items()}
+        return list(islice(inputs_outside_git(reaches, ignored, self._own), MOST_INPUTS))
 
     def check_out(self, commit: str, folder: Path, snapshot: Path, *, has_own_settings: bool) -> Path:
         """Write a commit into a directory, and return its top. What git does not have comes from a `snapshot`."""
@@ -154,8 +171,8 @@ class Repository:
             if copy.resolve().is_relative_to(top):  # a link of that commit may lead anywhere
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy2(snapshot / file.relative_to(self.top), copy)
-        for neighbour in self.top.parent.iterdir():  # for settings such as ../secrets.tfvars
-            if neighbour != self.top:
+        for neighbour in snapshot.parent.iterdir():  # for settings such as ../secrets.tfvars
+            if neighbour != snapshot:
                 (folder / neighbour.name).symlink_to(neighbour)
         return top
 
@@ -202,6 +219,12 @@ def own_outputs(project: Project) -> list[Path]:
     places, streams = project.places, (Path("/dev/stdout"), Path("/dev/stderr"))
     paths = (project.settings.artifacts, places.artifacts, places.report, places.junit, *streams)
     return [path.resolve() for path in (*paths, project.settings.record, state_path(), Cache().root) if path]
+
+
+def temporary_directory_in(top: Path) -> Path | None:
+    """Return TMPDIR if it is below the top, as in CI jobs that keep everything in their workspace."""
+    folder = Path(tempfile.gettempdir()).resolve()
+    return folder if top in folder.parents else None
 
 
 def _entries(listing: str) -> dict[str, str]:

@@ -14,6 +14,7 @@ from pathlib import Path
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git import git, is_likely_secret, repository_of
 from nomad_testkit.files.git.secret_files import decrypted_files, list_decrypted
+from nomad_testkit.files.scratch import is_scratch
 from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.revisions.encrypted import Ciphertext, ciphertext_of, decrypt
 from nomad_testkit.provision.terraform.workspace import _left_out
@@ -69,12 +70,15 @@ def copy_tracked(top: Path, parts: Iterable[Path], copy: Path) -> Withheld:
 
 def files_in(path: Path) -> Iterator[Path]:
     """Yield a file, or the files of a directory that a run would copy."""
-    if path.is_file():
-        yield path
-    elif path.is_dir() and path != state_path().resolve():  # CI may keep the state directory in its checkout
-        names = sorted(entry.name for entry in path.iterdir())
-        left_out = _left_out(str(path), names)
-        yield from (file for name in names if name not in left_out for file in files_in(path / name))
+    todo = [path]
+    while todo:
+        path = todo.pop()
+        if path.is_file():
+            yield path
+        elif path.is_dir() and path != state_path().resolve():  # CI may keep the state directory in its checkout
+            names = sorted(entry.name for entry in path.iterdir() if not is_scratch(entry.name))
+            left_out = _left_out(str(path), names)
+            todo += [path / name for name in reversed(names) if name not in left_out]
 
 
 def borrow(withheld: Mapping[str, str], top: Path, copy: Path) -> list[str]:
@@ -121,6 +125,6 @@ def _tracked_files(folder: Path) -> tuple[set[Path] | None, set[Path]]:
 def is_by_product(top: Path, file: str) -> bool:
     """Return whether an untracked file is from a tool, or in a virtual environment."""
     path = Path(file)
-    if _BY_PRODUCTS.intersection(path.parts):
+    if _BY_PRODUCTS.intersection(path.parts) or any(map(is_scratch, path.parts)):
         return True
     return any(os.path.exists(top / folder / "pyvenv.cfg") for folder in (path, *path.parents[:-1]))  # noqa: PTH110

@@ -10,7 +10,8 @@ from commits import commit_all, encrypt_in_git, save
 
 from nomad_testkit.files.git import git
 from nomad_testkit.files.scratch import scratch_folder, with_users_paths
-from nomad_testkit.files.snapshot import Need, Snapshot
+from nomad_testkit.files.snapshot import Snapshot
+from nomad_testkit.files.snapshot_plan import Need
 
 
 class ByName:
@@ -85,7 +86,7 @@ def test_what_is_not_copied_is_found_where_it_was_and_looks_unchanged(top, take)
     commit_all(top)
     snapshot, copy = take(top)
     assert [path.name for path in sorted(copy.iterdir()) if path.is_symlink()] == ["monorepo", "venv"]
-    assert snapshot.too_large == [top / "monorepo"]
+    assert snapshot.contents.too_large == [top / "monorepo"]
     assert ((copy / "../beside.txt").read_text(), state_of(copy)) == ("beside", state_of(top))
 
 

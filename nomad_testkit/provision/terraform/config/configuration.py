@@ -218,12 +218,17 @@ def root(folder: Path) -> Path:
     Raise ExampleError if the folder would be the root of the file system or a home.
     """
     top = Path(os.path.commonpath([place for place, is_read in _places(folder.resolve()) if is_read]))
-    if top in _TOO_HIGH or top == Path.home():
+    if is_too_high(top):
         raise ExampleError(
             f"{folder.resolve()}: found references to modules or files up to {top}, all of which a run would have to "
             "copy; expected a separate folder for the configuration and its modules, such as a repository"
         )
     return top
+
+
+def is_too_high(folder: Path) -> bool:
+    """Return whether a directory has far more than one project, as a home has."""
+    return folder in _TOO_HIGH or folder == Path.home()
 
 
 def reach(folder: Path) -> Path:
