@@ -18,6 +18,11 @@ from nomad_testkit.wait import wait_until
 
 _LONGEST_HOLD = 10
 """Seconds. A slower election only risks the pause."""
+HELD = (
+    f"the start of Nomad's clients: each is stopped with SIGSTOP for up to {_LONGEST_HOLD} s after it has reached a "
+    "server, until the leader has its first key"
+)
+"""The line among the substitutions."""
 
 
 def hold_client(host: Host, stack: ExitStack) -> None:

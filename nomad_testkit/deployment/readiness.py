@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any, TypeVar
 
+from nomad_testkit import substitutions
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, ConsulAgents, Leader, NodesReady, NotSplit, RaftPeers
 from nomad_testkit.checks.diagnosis import diagnosis
@@ -24,7 +25,7 @@ from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_noma
 from nomad_testkit.cluster.stuck_hosts import own_error, stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import Boot
-from nomad_testkit.deployment.keyring import await_key, hold_client
+from nomad_testkit.deployment.keyring import HELD, await_key, hold_client
 from nomad_testkit.deployment.strangers import strangers, withdraw
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, WaitTimeout
 from nomad_testkit.examples.roles import Roles
@@ -151,6 +152,8 @@ class Readiness:
 
         Raise BrokenError or WaitTimeout if the cluster does not become ready.
         """
+        if self._holds_clients and set(cluster.roles.nomad_clients) - set(cluster.roles.nomad_servers):
+            substitutions.record([HELD])
         for agent in cluster.agents:
             # The last two fail at once if the servers can never agree on a leader.
             self._await(LEADERS[agent], cluster, Leader((agent,)), NotSplit((agent,)), BootstrapExpectAgrees((agent,)))
