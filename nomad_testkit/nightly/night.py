@@ -37,6 +37,20 @@ class Step:
     error: BaseException | None = None
 
 
+@dataclass(frozen=True)
+class Clusters:
+    """Whether the suites that restart agents and hosts have had a second cluster."""
+
+    later_suites: Sequence[str]
+    why_one: str
+    """Empty if they have."""
+
+    def __str__(self) -> str:
+        if self.why_one:
+            return f"one cluster, since {self.why_one}"
+        return f"two clusters, the second for {', '.join(self.later_suites)}"
+
+
 @dataclass
 class ExampleRun:
     """One example of a night. A field keeps its default if its step has failed or has not run."""
@@ -60,6 +74,8 @@ class ExampleRun:
     """The base's tests of such modules."""
     inherited: Failures = field(default_factory=dict)
     """The failures that are not the candidate's fault."""
+    clusters: Clusters | None = None
+    """None if the suites leave no choice."""
     tested: Tested | None = None
     results: list[Result] = field(default_factory=list)
     """What was judged outside of the suites."""

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import dataclass, replace
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from nomad_testkit.amis.recipe import Recipe
@@ -44,6 +45,8 @@ class Project:
     """Whether pytest may wait for the user, or was told to print at once."""
     ini_files: Sequence[Path] = ()
     conftests: Sequence[Path] = ()
+    plugins: Sequence[Path] = ()
+    """The files of its other plugins for pytest."""
 
     @property
     def has_template(self) -> bool:
@@ -94,9 +97,26 @@ def read_project(request: Request) -> Project:
         needs_terminal=_needs_terminal(config, settings),
         ini_files=[file for file in ini_files_of(config).files if file.is_file()],
         conftests=[Path(conftest.__file__) for conftest in conftests],
+        plugins=_own_plugins(config),
         allows_workers=_allows_workers(config, settings),
         mistakes=[*ini_mistakes(config), *mistyped_suites(request.suites, config), *_misplaced_paths(request)],
     )
+
+
+def _own_plugins(config: Any) -> list[Path]:
+    """List all but pytest's, ours, and those of installed packages that override none of our fixtures."""
+    installed = [plugin for plugin, _ in config.pluginmanager.list_plugin_distinfo()]
+    packages = {plugin.__name__.partition(".")[0] for plugin in installed if isinstance(plugin, ModuleType)}
+    files = []
+    for plugin in config.pluginmanager.get_plugins():
+        if not isinstance(plugin, ModuleType) or not plugin.__file__ or plugin.__file__.endswith("conftest.py"):
+            continue
+        file, package = Path(plugin.__file__), plugin.__name__.partition(".")[0]
+        is_library = package in packages and not {"site-packages", "dist-packages"}.isdisjoint(file.parts)
+        overrides = any(name.startswith("nomad_") for name in vars(plugin))
+        if package not in ("_pytest", "nomad_testkit") and (overrides or not is_library):
+            files.append(file)
+    return sorted(files)
 
 
 def _misplaced_paths(request: Request) -> list[str]:

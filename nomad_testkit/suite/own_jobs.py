@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from nomad_testkit import Cluster, Example, Settings
+from nomad_testkit import Cluster, Settings
 from nomad_testkit.downloads.agents.versions import is_newer
-from nomad_testkit.jobs.search import SUFFIXES, is_job_file
-from nomad_testkit.plugin.topologies import TOPOLOGIES
+from nomad_testkit.jobs.search import SUFFIXES
+from nomad_testkit.plugin.example_jobs import jobs_of_example
 from nomad_testkit.provision.terraform.jobs import rendered_jobs
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
@@ -29,23 +29,7 @@ _UNASKED = "a connected cluster runs it only with the option --nomad-jobs, since
 
 def example_job_files(cluster: Cluster) -> list[Path]:
     """List the jobs at the top of a cluster's example that are named as such."""
-    return [file for file in _jobs_of_example(cluster) if file.name.endswith(SUFFIXES)]
-
-
-def _jobs_of_example(cluster: Cluster) -> list[Path]:
-    """List all jobs at the top of a cluster's example, but not copies of the bundled ones, which need python3."""
-
-    def files(folder: Path) -> list[Path]:
-        return [file for file in sorted(folder.iterdir()) if not file.name.startswith(".") and is_job_file(file)]
-
-    if cluster.example is None or not cluster.example.folder.is_dir():
-        return []
-    folders = [Example.load(name).folder for name in TOPOLOGIES.values()]
-    bundled = {file.read_bytes() for folder in folders for file in files(folder)}
-    own = [
-        file for file in files(cluster.example.folder.absolute()) if file.is_file() and file.read_bytes() not in bundled
-    ]
-    return sorted(own, key=lambda file: not file.name.endswith(SUFFIXES))  # of two with one id, the first is judged
+    return [file for file in jobs_of_example(cluster.example) if file.name.endswith(SUFFIXES)]
 
 
 def all_jobs(cluster: Cluster, settings: Settings) -> list[JobFile]:
@@ -64,7 +48,7 @@ def all_jobs(cluster: Cluster, settings: Settings) -> list[JobFile]:
             replace(job, obstacle=Outcome(NOT_JUDGED, one.obstacle)) if one.obstacle else with_spec(cluster, job)
         )
     templates = {one.template for one in rendered}
-    files = read_jobs(cluster, settings.jobs or _jobs_of_example(cluster), settings.job_var_file)
+    files = read_jobs(cluster, settings.jobs or jobs_of_example(cluster.example), settings.job_var_file)
     return jobs + [job for job in files if job.file.resolve() not in templates]
 
 

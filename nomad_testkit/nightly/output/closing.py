@@ -26,6 +26,7 @@ from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import TO_CONFIRM, Closing, Objection, Remark, listed, of_example
 from nomad_testkit.report.words import short
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.words import counted
 
 _WIDTH_OF_TOPICS = 50
@@ -126,6 +127,8 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
         if found and found.suspects:
             yield f"suspects, the likely ones first: {listed(found.suspects, 2 * _WIDTH_OF_TOPICS)}"
         yield from (*example.stand_ins, *example.warnings)
+        if example.run.clusters and example.run.planned[0].settings.target == EmbeddedTarget.name:  # AWS has one
+            yield of_example(example.name, str(example.run.clusters))
         if night.review:
             yield from (of_example(example.name, line) for line in example_lines(example.run, example.report))
         if example.run.verdict and (tests := example.run.verdict.cut_short):

@@ -100,6 +100,8 @@ def _notes(run: ExampleRun, jobs: Sequence[JobEvent]) -> Iterator[str]:
     """Yield what a reader would otherwise take for tested."""
     if jobs:
         yield judged_line(jobs)
+    if run.clusters:
+        yield str(run.clusters)
     if run.no_rollout:
         yield f"no rollout: {run.no_rollout}"
     if run.verdict is None:

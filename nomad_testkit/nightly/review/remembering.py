@@ -39,7 +39,7 @@ def _findings(example: ExampleRun) -> Findings:
         if one.kind != STEP and (has_fixed_baseline or not one.is_loss) and not _is_only_in(one, of_the_way)
     ]
     inputs, failures = Inputs.read(copy) if copy else None, {one.id: one.values for one in own}
-    return Findings(record or suites, inputs, failures, reusable_tests(report))
+    return Findings(record or suites, inputs, failures, reusable_tests(example))
 
 
 def _is_only_in(failure: Result, tests: set[str]) -> bool:

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from nomad_testkit.bundled_suites import AMI, BASICS, ROLLOUT
 from nomad_testkit.nightly.night import ExampleRun
+from nomad_testkit.nightly.own_code import why_one_cluster
 from nomad_testkit.nightly.review.inputs import Change
 from nomad_testkit.nightly.review.reach import configuration_of
 from nomad_testkit.nightly.revisions.versions import Findings
@@ -16,11 +17,11 @@ _AS_ON_THE_BASE = "it has the base's result, since its inputs are the same"
 _NO_UPGRADE = "a rollout needs three servers, and the base has the same configuration and AMIs"
 
 
-def reusable_tests(report: RunReport) -> list[TestRecord]:
-    """List the tests of the suites that use none of the project's jobs. A suite with any failure is left out."""
+def reusable_tests(example: ExampleRun) -> list[TestRecord]:
+    """List the tests of the suites that the project's jobs cannot affect. A suite with any failure is left out."""
     found = []
-    for module in (AMI, BASICS):
-        tests = [test for test in report.tests if test.bundled_module == module.name]
+    for module in (AMI,) if why_one_cluster(*example.planned) else (AMI, BASICS):
+        tests = [test for test in example.report.tests if test.bundled_module == module.name]
         if all(test.outcome in ("passed", "skipped") and not (test.is_left or test.reporter) for test in tests):
             found += tests
     return found
@@ -32,7 +33,8 @@ def spare_suites(example: ExampleRun, change: Change, base: Findings) -> None:
         return
     modules = [AMI.name]
     if configuration_of(example.name) not in change.parts:
-        modules.append(BASICS.name)
+        if not why_one_cluster(*example.planned):  # or else the changed jobs are among its inputs
+            modules.append(BASICS.name)
         if example.planned[0].settings.servers == 1:  # or else the changed jobs have to survive a rollout
             example.spared[ROLLOUT.name] = _NO_UPGRADE
     example.reused = [_without_its_session(test) for test in base.tests if test.bundled_module in modules]

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.bundled_suites import SUITES
-from nomad_testkit.nightly.night import ExampleRun
+from nomad_testkit.nightly.night import Clusters, ExampleRun
 from nomad_testkit.nightly.output.screen import LiveTests, Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
@@ -15,7 +15,7 @@ from nomad_testkit.nightly.request import Places, Request, ami_options, infrastr
 from nomad_testkit.nightly.review.same_inputs import with_reused
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.launcher import Tested, Watch, run_session
-from nomad_testkit.nightly.session.workers import can_use_second_cluster, has_rollout, why_in_turn
+from nomad_testkit.nightly.session.workers import has_rollout, later_suites, why_in_turn, why_no_second_cluster
 from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.results.acceptances import receipts_in
 from nomad_testkit.runs.substituted import store_substitutions
@@ -66,8 +66,9 @@ def _with_workers(asked: SessionRequest, example: ExampleRun, screen: Screen) ->
             screen.say(f"the rollout runs before the other suites: {reason}")
         else:
             asked = replace(asked, apart="rollout")
-    if can_use_second_cluster(example) and not why_in_turn(example, asked.workers + 1):
-        asked = replace(asked, has_second_cluster=True)
+    if later := later_suites(example):
+        example.clusters = Clusters(later, why_no_second_cluster(example, asked.workers + 1))
+        asked = replace(asked, has_second_cluster=not example.clusters.why_one)
     return asked
 
 

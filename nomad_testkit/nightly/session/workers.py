@@ -7,6 +7,7 @@ import os
 from nomad_testkit.bundled_suites import AMI, ROLLOUT, SUITES
 from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.night import ExampleRun
+from nomad_testkit.nightly.own_code import why_one_cluster, why_one_process
 from nomad_testkit.targets.embedded import capacity
 from nomad_testkit.targets.embedded.imported import home_of
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -25,15 +26,24 @@ def has_rollout(example: ExampleRun) -> bool:
     return bool(start.configuration or (start.amis and project.settings.servers != 1))
 
 
-def can_use_second_cluster(example: ExampleRun) -> bool:
-    """Return whether the suites that restart agents and hosts could run beside the others."""
-    if example.may_leave:  # only the comparison shows whether they run at all
-        return False
-    if any(map(home_of, example.candidate.amis.values())):  # both clusters would be in that AMI's cloud
-        return False
-    planned = [module for suite in SUITES if suite.name in example.planned[1].suites for module in suite.modules]
-    on_cluster = [module for module in planned if module not in (AMI, ROLLOUT) and module.name not in example.spared]
-    return any(module.disruption for module in on_cluster) and not all(module.disruption for module in on_cluster)
+def later_suites(example: ExampleRun) -> list[str]:
+    """List the suites that restart agents or hosts, and that the plain run has after others on the same cluster."""
+    planned = [
+        (suite.name, one) for suite in SUITES if suite.name in example.planned[1].suites for one in suite.modules
+    ]
+    on_cluster = [(name, one) for name, one in planned if one not in (AMI, ROLLOUT) and one.name not in example.spared]
+    if all(module.disruption for _, module in on_cluster):
+        return []
+    return list(dict.fromkeys(name for name, module in on_cluster if module.disruption))
+
+
+def why_no_second_cluster(example: ExampleRun, clusters: int) -> str:
+    """Return why the `later_suites` cannot have the last of so many clusters; empty if they can."""
+    if example.may_leave:
+        return "only the comparison shows whether all suites run"
+    if any(map(home_of, example.candidate.amis.values())):
+        return "the AMI exists in only one embedded EC2"
+    return why_one_cluster(*example.planned) or why_in_turn(example, clusters)
 
 
 def why_in_turn(example: ExampleRun, clusters: int) -> str:
@@ -46,8 +56,10 @@ def why_in_turn(example: ExampleRun, clusters: int) -> str:
         return "two copies of the configuration would act on the same things outside the target"
     if not project.allows_workers:
         return "pytest's options decide on its workers"
+    if reason := why_one_process(project):
+        return reason
     if len(os.sched_getaffinity(0)) < clusters:
-        return "this machine has one processor"
+        return "this machine has one processor" if clusters == 2 else "this machine has too few processors"
     # A successor is launched before a host is terminated.
     hosts = clusters * (_hosts_of(plan.example) + 1)
     memory, inotify = capacity.memory(), capacity.inotify()

@@ -14,6 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 from command_line import call, json_answer
+from commits import save
 from eventually import eventually
 from made_nights import Nights
 from moto_account import snapshots
@@ -522,6 +523,35 @@ def test_the_restarts_get_a_second_cluster_where_there_is_room(
     assert call("nightly", "--ami", "ami-0123abcd", *options).exit_code == 0
     assert (nights.asked.apart, nights.asked.has_second_cluster) == workers
     assert nights.given("--numprocesses") == ([str(nights.asked.workers)] if any(workers) else [])
+
+
+RAW_JOB = 'job "a" {\ntask "a" { driver = "raw_exec" }\n}'
+TWICE = "one cluster, since {} would run twice at once"
+
+
+@pytest.mark.parametrize(
+    ("setting", "files", "line"),
+    [
+        ("nomad_jobs = a.nomad", {"a.nomad": RAW_JOB.replace("raw_", "")}, "two clusters, the second for basics, "),
+        ("nomad_jobs = a.nomad", {"a.nomad": RAW_JOB}, "one cluster, since the job a.nomad may change its host"),
+        ("nomad_jobs = jobs", {"jobs/a.tf": 'resource "nomad_job" "a" {}'}, "one cluster, since a job of the Terr"),
+        ("nomad_tests = own", {"own/test_a.py": ""}, "one cluster, since your own tests may change the cluster"),
+        ("", {"conftest.py": ""}, TWICE.format("conftest.py")),
+        ("nomad_tests = own", {"own/a/conftest.py": ""}, TWICE.format("own/a/conftest.py")),
+        ("addopts = -p team_plugin\npythonpath = .", {"team_plugin.py": ""}, TWICE.format("team_plugin.py")),
+        ("nomad_job_pre_script = a.sh", {"a.sh": "#!/bin/sh"}, TWICE.format("a.sh")),
+    ],
+)
+def test_a_project_that_could_tell_the_difference_gets_one_cluster(
+    setting: str, files: dict[str, str | None], line: str, nights: Nights, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)))
+    monkeypatch.setattr(capacity, "memory", lambda: SimpleNamespace(hosts=1000))
+    monkeypatch.setattr(capacity, "inotify", lambda: None)
+    save({"pytest.ini": f"[pytest]\n{setting}\n", **files})
+    assert f"\n{line}" in call("nightly", "--ami", "ami-0123abcd", "--from-ami", "ami-4567abcd").stdout
+    assert (nights.asked.has_second_cluster, bool(nights.asked.apart)) == (line[:3] == "two", "twice" not in line)
+    assert any(note.startswith(line) for note in json.loads(Path("nomad-artifacts/night.json").read_text())["notes"])
 
 
 def test_a_night_is_compared_with_the_last_good_one(nights: Nights) -> None:

@@ -3,6 +3,8 @@
 
 import json
 import shutil
+import subprocess
+import sys
 from contextlib import chdir
 from dataclasses import replace
 from pathlib import Path
@@ -198,6 +200,24 @@ def test_an_input_outside_of_the_snapshot_has_to_stay(nights, sessions, tmp_path
     assert ("a.tfvars changed during the run" in failure["cause"], failure["accept"]) == (True, None)
 
 
+def test_the_base_imports_its_own_editable_package_and_writes_into_the_snapshot(sessions, monkeypatch):
+    def with_its_environment(task, screen):
+        said.append(subprocess.check_output([sys.executable, "-c", "import team"], env=task.environ, cwd=task.folder))
+        (task.folder / ".." / beside.name).write_text("of the base")
+        said.append(beside.read_bytes())
+        run_base(task, screen)
+
+    said: list[bytes] = []
+    run_base, beside = base_night.run_task, Path.cwd().with_suffix(".txt")
+    beside.write_text("earlier")
+    monkeypatch.setattr(base_night, "run_task", with_its_environment)
+    monkeypatch.setenv("PYTHONPATH", "site")
+    startup = f"import sys; sys.path.append('{Path.cwd()}/src')"
+    on_main({"src/team.py": "print('base')", "site/sitecustomize.py": startup, "conftest.py": f"'../{beside.name}'"})
+    review({"src/team.py": "print('branch')"})
+    assert (said, beside.read_text()) == ([b"base\n", b"earlier"], "of the base")
+
+
 def test_only_the_project_is_copied_and_nothing_of_the_copy_stays(nights, sessions, monkeypatch):
     def look(*arguments, **keywords):
         seen.update({name: Path(name).resolve() for name in files})
@@ -205,7 +225,8 @@ def test_only_the_project_is_copied_and_nothing_of_the_copy_stays(nights, sessio
 
     files = {".venv/pyvenv.cfg": "", "other/0": "", "packer/ignored.auto.tfvars": "", "infra/a.key": "swordfish"}
     encrypt_in_git(Path(), "*.key")
-    on_main({**files, **{f"other/{number}": "" for number in range(2001)}})
+    on_main({".gitignore": f"{FILES['.gitignore']}.venv\nother\n", **files})
+    save({f"other/{number}": "" for number in range(2001)})
     seen: dict[str, Path] = {}
     nights.night(True)
     monkeypatch.setattr(suites, "run_session", look)
@@ -322,6 +343,7 @@ def test_any_other_review_after_a_red_one_runs(nights, sessions, why):
 
 JOB = {"pytest.ini": f"{INI}nomad_jobs = a.nomad\nnomad_servers = 1\n", "a.nomad": 'job "a" {}'}
 EDITED_JOB = {"a.nomad": 'job "a" { priority = 1 }'}
+RAW_JOB = {"a.nomad": 'job "a" {\ntask "a" { driver = "raw_exec" }\n}'}
 WARNING = {"rule": "a-rule", "status": "warning", "found": "it is so", "hosts": [], "remedy": ""}
 
 
@@ -342,6 +364,8 @@ def with_suites(sessions, files=None):
         ({}, {**EDITED_JOB, "packer/a.pkr.hcl": "# new"}, []),
         ({}, {**EDITED_JOB, "pytest.ini": f"{JOB['pytest.ini']}nomad_timeout = 9"}, []),
         ({"conftest.py": 'JOB = "a.nomad"'}, EDITED_JOB, []),
+        ({}, RAW_JOB, ["test_ami", "test_rollout"]),
+        (RAW_JOB, EDITED_JOB, ["test_ami", "test_rollout"]),
         ({"pytest.ini": f"{JOB['pytest.ini']}nomad_setup = setup", "setup/a.tf": ""}, {"setup/a.tf": "# new"}, []),
     ],
 )
@@ -349,7 +373,7 @@ def test_a_suite_with_the_same_inputs_has_the_bases_result(sessions, of_base, fi
     with_suites(sessions, of_base)
     answer = review(files)
     assert sorted(sessions.told.spared) == spared
-    assert answer["review"]["reused"] == [name.removeprefix("test_") for name in spared[:2]]
+    assert answer["review"]["reused"] == [name.removeprefix("test_") for name in spared if name != "test_rollout"]
     outcomes = {one["subject"]: one["outcome"] for one in answer["results"]}
     assert (outcomes["test_ami::a"], outcomes["test_basics::a"]) == ("passed", "passed")
 
