@@ -96,21 +96,22 @@ class Checkout:
 
     def _reaches_from(self, snapshot: Snapshot) -> Mapping[str, Reach]:
         """Follow the project's paths again, as the night does now."""
-        examples, links = (
-            [one.planned for one in self._night.examples],
-            self.repository.links if self.repository else (),
-        )
+        examples = [one.planned for one in self._night.examples]
+        links = self.repository.links if self.repository else []
         try:
-            return Rule(snapshot.place_of(self.top), examples, {}, links).reaches
+            reaches = Rule(snapshot.place_of(self.top), examples, {}, links).reaches
         except TestkitError:  # only a review refuses what the rule cannot read
             return {}
+        # The snapshot's own links lead to caches and outputs too. `ProjectNeeds` knows the inputs among them.
+        ours = {path for path in snapshot.contents.linked if path.is_relative_to(self.top)}
+        for reach in reaches.values():
+            reach.outside = {path for path in reach.outside if ours.isdisjoint((path, *path.parents))}
+        return reaches
 
 
 def _live_inputs(snapshot: Snapshot, linked: list[Path], reaches: Mapping[str, Reach], night: Night) -> list[Path]:
     """List the inputs that are too large for the snapshot, and those to which an absolute path leads."""
-    # Of the checkout's linked files and directories, `linked` has the inputs.
-    without = {path for path in snapshot.contents.linked if path.is_relative_to(snapshot.top)}
-    without.update(own_outputs(night.first.planned[0]), snapshot.top.parents)
+    without = {*own_outputs(night.first.planned[0]), *snapshot.top.parents}
     return [*linked, *(file for file in inputs_outside_git(reaches, {}, without) if not snapshot.contains(file))]
 
 

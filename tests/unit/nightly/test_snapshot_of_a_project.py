@@ -215,6 +215,15 @@ def test_what_a_run_does_in_and_beside_the_checkout_is_kept_and_is_no_edit(top):
     assert found == everything()
 
 
+def test_the_caches_and_outputs_that_a_test_searches_are_no_inputs(top):
+    save({TEST: '["*/a.*", ".", "nomad-artifacts/a.log"]', ".pytest_cache/a.json": "", "nomad-artifacts/a.log": ""})
+    save({"terraform.tfstate": ""})
+    git(top, "init", "-q")
+    with in_snapshot() as checkout:
+        save(dict.fromkeys([".pytest_cache/a.json", "nomad-artifacts/a.log", "terraform.tfstate"], "new"))
+        assert checkout.changed_inputs() == []
+
+
 def test_a_file_that_the_user_has_edited_is_not_deleted(top):
     commit_all(top)
     with in_snapshot(night := new_night()):
