@@ -83,3 +83,14 @@ class Snapshot:
     def _target_of(self, link: Path) -> Path:
         target = link.readlink()
         return self.place_of(target) if target.is_relative_to(self.top) else target
+
+
+def with_same_surroundings(copy: Path, top: Path, root: Path) -> Path:
+    """Return a free place below `root` from which paths lead where they do from the snapshot of `top`."""
+
+    def only_the_checkout(folder: str, names: list[str]) -> list[str]:
+        return [copy.name] if Path(folder) == copy.parent else []
+
+    source = Path(str(copy).removesuffix(str(top)))
+    shutil.copytree(source, root, symlinks=True, ignore=only_the_checkout, copy_function=os.link)
+    return Path(f"{root}{top}")

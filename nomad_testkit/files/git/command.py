@@ -9,6 +9,7 @@ from pathlib import Path
 
 from nomad_testkit import programs
 from nomad_testkit.errors import TestkitError
+from nomad_testkit.files.scratch import is_scratch
 
 _SECONDS = 120.0
 _OF_HOOKS = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE")
@@ -39,7 +40,12 @@ def answer(folder: Path, *arguments: str) -> str:
 
 def repository_of(folder: Path) -> Path | None:
     """Return the top of the checkout that has a directory."""
-    return next((place for place in (folder, *folder.parents) if (place / ".git").exists()), None)
+    for place in (folder, *folder.parents):
+        if (place / ".git").exists():
+            return place
+        if is_scratch(place.name):  # TMPDIR may be in another checkout
+            break
+    return None
 
 
 @dataclass(frozen=True)

@@ -201,7 +201,7 @@ class ReviewMode(Mode):
             file, folder = self.night.scratch() / "record.json", None
             write_record(findings.record, file)
             if findings.inputs and candidate.configuration:
-                folder = self._check_out() / findings.inputs.directory
+                folder = _root_module(self._check_out(), findings.inputs)
                 findings.inputs.write(folder)
             elif has_same_amis:
                 amis = {}  # there is nothing to roll out
@@ -280,9 +280,15 @@ def _has_run_all_suites(example: ExampleRun) -> bool:
     return not (has_left_a_part or left_suites(example.report))
 
 
+def _root_module(top: Path, inputs: Inputs) -> Path:
+    """With a module outside the repository, the paths of a configuration begin above the checkout's top."""
+    folders = [start / inputs.directory for start in (top, *top.parents)]
+    return next((one for one in folders if one.is_relative_to(top) and one.is_dir()), folders[0])
+
+
 def _configuration_in(top: Path, inputs: Inputs) -> Path | None:
     """Return the root module in a checkout; None if it is missing or cannot be read."""
-    folder = top / inputs.directory
+    folder = _root_module(top, inputs)
     try:
         if not folder.resolve().is_relative_to(top) or not isinstance(Example.load(folder), TerraformExample):
             return None

@@ -62,8 +62,7 @@ class ProjectNeeds:
         if path in self._own or not (is_in_whole or is_inside):
             return Need.NONE
         name = str(path).removeprefix(f"{self._top}/") if is_inside else os.path.relpath(path, self._top)
-        is_by_product = path == self._temporary or path.name in self._left_out(path.parent)
-        if is_by_product and name not in self._tracked and not path.is_symlink():
+        if name not in self._tracked and self._is_by_product(path):
             return Need.NONE
         is_kept = name in self._tracked or name in self._untracked
         if self._repository is None:
@@ -91,6 +90,9 @@ class ProjectNeeds:
             for file in self._repository.inputs_outside_git():
                 if not below.isdisjoint((file, *file.parents)):
                     yield file
+
+    def _is_by_product(self, path: Path) -> bool:
+        return not path.is_symlink() and (path == self._temporary or path.name in self._left_out(path.parent))
 
     def _paths_of(self, project: Project, plan: Plan) -> list[Path]:
         """List the files and directories that a night reads, whatever their texts mention."""

@@ -21,6 +21,7 @@ from nomad_testkit.files.git.command import SUBMODULE, Clone, answer
 from nomad_testkit.files.git.listing import listing_of
 from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.scratch import scratch_folder
+from nomad_testkit.files.snapshot import with_same_surroundings
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.outside_git import MOST_INPUTS, inputs_outside_git
@@ -156,7 +157,7 @@ class Repository:
 
     def check_out(self, commit: str, folder: Path, snapshot: Path, *, has_own_settings: bool) -> Path:
         """Write a commit into a directory, and return its top. What git does not have comes from a `snapshot`."""
-        top = folder / self.top.name
+        top = with_same_surroundings(snapshot, self.top, folder / "base")
         written = check_out(snapshot, commit, top)
         list_decrypted(top, written.decrypted)  # it also marks the top, with a directory .git
         for path, why in written.unavailable.items():
@@ -171,9 +172,6 @@ class Repository:
             if copy.resolve().is_relative_to(top):  # a link of that commit may lead anywhere
                 copy.parent.mkdir(parents=True, exist_ok=True)
                 shutil.copy2(snapshot / file.relative_to(self.top), copy)
-        for neighbour in snapshot.parent.iterdir():  # for settings such as ../secrets.tfvars
-            if neighbour != snapshot:
-                (folder / neighbour.name).symlink_to(neighbour)
         return top
 
     @cached_property

@@ -75,7 +75,7 @@ def files_in(path: Path) -> Iterator[Path]:
         path = todo.pop()
         if path.is_file():
             yield path
-        elif path.is_dir() and path != state_path().resolve():  # CI may keep the state directory in its checkout
+        elif path.is_dir() and path.resolve() != state_path().resolve():  # CI may keep it in its checkout
             names = sorted(entry.name for entry in path.iterdir() if not is_scratch(entry.name))
             left_out = _left_out(str(path), names)
             todo += [path / name for name in reversed(names) if name not in left_out]

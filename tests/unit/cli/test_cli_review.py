@@ -5,6 +5,7 @@ import json
 import shutil
 import subprocess
 import sys
+import tempfile
 from contextlib import chdir
 from dataclasses import replace
 from pathlib import Path
@@ -216,6 +217,20 @@ def test_the_base_imports_its_own_editable_package_and_writes_into_the_snapshot(
     on_main({"src/team.py": "print('base')", "site/sitecustomize.py": startup, "conftest.py": f"'../{beside.name}'"})
     review({"src/team.py": "print('branch')"})
     assert (said, beside.read_text()) == ([b"base\n", b"earlier"], "of the base")
+
+
+@pytest.mark.parametrize("temporary", ["", "tmp"])
+def test_the_base_has_a_module_outside_the_repository_and_is_tested_again_once_that_changes(
+    sessions, monkeypatch, tmp_path_factory, temporary
+):
+    monkeypatch.chdir(shutil.copytree(Path.cwd(), tmp_path_factory.mktemp("around") / "team"))
+    if temporary:
+        Path(temporary).mkdir()
+        monkeypatch.setattr(tempfile, "tempdir", str(Path(temporary).absolute()))
+    on_main({"infra/a.tf": 'module "a" { source = "../../lib" }', "../lib/main.tf": ""})
+    for module in ("", "", "# edited"):
+        review({"infra/boot.sh": "second", "../lib/main.tf": module})
+    assert sessions.versions == ["first", "second", "second", "first", "second"]
 
 
 def test_only_the_project_is_copied_and_nothing_of_the_copy_stays(nights, sessions, monkeypatch):
