@@ -48,7 +48,7 @@ class Clusters:
     def __str__(self) -> str:
         if self.why_one:
             return f"one cluster, since {self.why_one}"
-        return f"two clusters, the second for {', '.join(self.later_suites)}"
+        return "two clusters, the second for the suites that restart agents and hosts"
 
 
 @dataclass

@@ -9,6 +9,7 @@ from commits import commit_all
 from tutorial_ci import CONFIGURATION, PASSWORD, SERVERS, UPGRADE, edit, night, set_up, stored
 from workflows import Runner
 
+from nomad_testkit.deployment.keyring import HELD
 from nomad_testkit.files.git import git
 
 
@@ -26,6 +27,7 @@ def test_a_review_without_a_night_tests_its_base(runner: Runner) -> None:
     assert (runner.checkout / "nomad-artifacts/base/report.html").exists()
     assert any("is now allowed from 0.0.0.0/0" in one["cause"] for one in red["failures"])
     assert red["not_compared"] == []
+    assert HELD in red["substitutions"]
 
 
 @pytest.mark.extensive

@@ -23,6 +23,7 @@ from nomad_testkit.nightly.output.review_lines import (
     without_effect,
 )
 from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
+from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import TO_CONFIRM, Closing, Objection, Remark, listed, of_example
 from nomad_testkit.report.words import short
@@ -127,10 +128,9 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
         if found and found.suspects:
             yield f"suspects, the likely ones first: {listed(found.suspects, 2 * _WIDTH_OF_TOPICS)}"
         yield from (*example.stand_ins, *example.warnings)
-        if example.run.clusters and example.run.planned[0].settings.target == EmbeddedTarget.name:  # AWS has one
-            yield of_example(example.name, str(example.run.clusters))
         if night.review:
             yield from (of_example(example.name, line) for line in example_lines(example.run, example.report))
+        yield from (of_example(example.name, line) for line in _clusters_line(example))
         if example.run.verdict and (tests := example.run.verdict.cut_short):
             which = listed(map(short, tests), 2 * _WIDTH_OF_TOPICS)
             yield of_example(example.name, f"not judged: what follows the known failure in {which}")
@@ -141,6 +141,14 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
         every = zip(summary.table, night.examples, strict=True)
         outcomes = [f"{row.name} {'unchanged' if run.is_untouched else row.outcome}" for row, run in every]
         yield f"configurations: {', '.join(outcomes)}"
+
+
+def _clusters_line(example: ExampleSummary) -> list[str]:
+    """Say whether there was a second cluster, unless there is never one, or no suite for it has run."""
+    run = example.run
+    if not run.clusters or run.planned[0].settings.target != EmbeddedTarget.name:
+        return []
+    return [] if set(run.clusters.later_suites) <= set(left_suites(example.report)) else [str(run.clusters)]
 
 
 def _failures(summary: Summary) -> list[Objection]:

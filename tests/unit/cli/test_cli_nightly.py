@@ -532,7 +532,7 @@ TWICE = "one cluster, since {} would run twice at once"
 @pytest.mark.parametrize(
     ("setting", "files", "line"),
     [
-        ("nomad_jobs = a.nomad", {"a.nomad": RAW_JOB.replace("raw_", "")}, "two clusters, the second for basics, "),
+        ("nomad_jobs = a.nomad", {"a.nomad": RAW_JOB.replace("raw_", "")}, "two clusters, the second for the suites"),
         ("nomad_jobs = a.nomad", {"a.nomad": RAW_JOB}, "one cluster, since the job a.nomad may change its host"),
         ("nomad_jobs = jobs", {"jobs/a.tf": 'resource "nomad_job" "a" {}'}, "one cluster, since a job of the Terr"),
         ("nomad_tests = own", {"own/test_a.py": ""}, "one cluster, since your own tests may change the cluster"),
