@@ -17,9 +17,31 @@ from typing import Protocol
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.scratch import is_scratch
 
-MOST_LEVELS = 256
+_MOST_LEVELS = 256
 """Python's own functions walk and delete a directory by recursion."""
 _LONGEST_PATH = 4095
+
+
+class NestedTooDeeply(TestkitError):
+    """No snapshot can have a directory."""
+
+
+def require_shallow(top: Path, path: str) -> None:
+    """Raise NestedTooDeeply if an absolute path is too far below the top of a checkout."""
+    if _is_deep(top, path):
+        raise _too_deep(top, path, f"{_MOST_LEVELS} levels")
+
+
+def _is_deep(top: Path, path: str) -> bool:
+    return path.count("/") - str(top).count("/") > _MOST_LEVELS
+
+
+def _too_deep(top: Path, path: str, limit: str) -> NestedTooDeeply:
+    start = Path(*Path(os.path.relpath(path, top)).parts[:3])
+    return NestedTooDeeply(
+        f"{top / start} is nested too deeply for a snapshot: expected at most {limit}; remove it, or let git ignore "
+        "it if the project does not use it"
+    )
 
 
 class Need(Enum):
@@ -110,8 +132,9 @@ class _Walk:
         need = self._needs.of(path)
         if path.name == "__pycache__" and need is not Need.CERTAIN:  # bytecode has the path of its source
             return
+        require_shallow(self._top, str(path))
         if not self._has_place(path):
-            raise TestkitError(self._too_deep(path))
+            raise _too_deep(self._top, str(path), f"{_LONGEST_PATH - len(os.fsencode(self._scratch))} bytes in a path")
         if need is Need.NONE:
             self.contents.linked.append(path)
             return
@@ -141,7 +164,7 @@ class _Walk:
         """Return whether a directory has at most so many entries below it, without walking more than these."""
         below = [folder]
         for path in below:  # which grows
-            if len(below) > most or not self._has_place(path):
+            if len(below) > most or _is_deep(self._top, str(path)) or not self._has_place(path):
                 return False
             with suppress(OSError):
                 if not path.is_symlink() and path.is_dir() and self._needs.of(path) is not Need.NONE:
@@ -149,13 +172,4 @@ class _Walk:
         return True
 
     def _has_place(self, path: Path) -> bool:
-        length = len(os.fsencode(f"{self._scratch}{path}"))
-        return len(path.parts) <= len(self._top.parts) + MOST_LEVELS and length <= _LONGEST_PATH
-
-    def _too_deep(self, path: Path) -> str:
-        start = Path(*Path(os.path.relpath(path, self._top)).parts[:3])
-        room = _LONGEST_PATH - len(os.fsencode(self._scratch))
-        return (
-            f"{self._top / start} is nested too deeply for a snapshot: expected at most {MOST_LEVELS} levels and "
-            f"{room} bytes in a path; remove it, or let git ignore it"
-        )
+        return len(os.fsencode(f"{self._scratch}{path}")) <= _LONGEST_PATH

@@ -19,6 +19,7 @@ from nomad_testkit.files.private import private_folder
 from nomad_testkit.files.scratch import shown_path
 from nomad_testkit.files.signatures import Signature, signature_of, signatures_of
 from nomad_testkit.files.snapshot import Snapshot
+from nomad_testkit.files.snapshot_plan import NestedTooDeeply
 from nomad_testkit.nightly.editable import importing_from
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.preflight import preflight
@@ -47,8 +48,12 @@ class Checkout:
         self.top = repository_of(Path.cwd()) or Path.cwd()
         self.repository: Repository | None = None
         """None if git cannot read the checkout."""
-        with suppress(TestkitError, OSError):  # only a review needs git, and reports why it fails
+        try:
             self.repository = Repository(self.top, [one.planned for one in night.examples])
+        except NestedTooDeeply:
+            raise
+        except (TestkitError, OSError):  # only a review needs git, and reports why it fails
+            pass
         self._commit = answer(self.top, "rev-parse", "HEAD")
         self._inputs: dict[Path, Signature] = {}
         """All that the fingerprint stands for."""

@@ -43,7 +43,10 @@ class ProjectNeeds:
         self._whole = read - self._among_own
         beyond = inputs_outside_git(self._rule.reaches if self._rule else {}, {}, self._own)
         outside = [file for file in islice(beyond, MOST_INPUTS) if self._own.isdisjoint(file.parents)]
-        self._leading = {above for path in (Path.cwd(), *self._whole, *outside) for above in (path, *path.parents)}
+        real = [Path.cwd(), *self._whole, *outside]
+        if self._temporary and self._own.isdisjoint((self._temporary, *self._temporary.parents)):
+            real.append(self._temporary)  # a link to it would lead a search into the snapshot, and on to everything
+        self._leading = {above for path in real for above in (path, *path.parents)}
         listing = repository.listing if repository else Listing(set(), set())
         self._tracked, self._untracked = map(_with_directories, (listing.tracked, listing.untracked))
         # Without git, nothing says where a project ends. The current directory may be a whole home.
@@ -92,7 +95,7 @@ class ProjectNeeds:
                     yield file
 
     def _is_by_product(self, path: Path) -> bool:
-        return not path.is_symlink() and (path == self._temporary or path.name in self._left_out(path.parent))
+        return not path.is_symlink() and (path.parent == self._temporary or path.name in self._left_out(path.parent))
 
     def _paths_of(self, project: Project, plan: Plan) -> list[Path]:
         """List the files and directories that a night reads, whatever their texts mention."""

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from functools import cache, cached_property
 from pathlib import Path
 
-from nomad_testkit.files.snapshot_plan import MOST_LEVELS
+from nomad_testkit.files.snapshot_plan import require_shallow
 from nomad_testkit.nightly.review.mentions import absolute_paths_in, paths_in, variables_in
 from nomad_testkit.nightly.revisions.untracked import is_by_product
 
@@ -111,8 +111,7 @@ class Reach:
             if not match.startswith(f"{self.top}/"):  # the top has every file already
                 continue
             for folder, below, files in os.walk(match):
-                if folder.removeprefix(str(self.top)).count("/") > MOST_LEVELS:  # the snapshot refuses or links it
-                    below.clear()
+                require_shallow(self.top, folder)
                 below[:] = [name for name in below if name != ".git" and not is_by_product(Path(folder), name)]
                 yield from ((Path(folder, name), False) for name in sorted([*files, *below]))
 
@@ -139,7 +138,7 @@ class Reach:
             yield place
 
     def _add_outside(self, path: Path) -> None:
-        if not (self.top.is_relative_to(path) or f"{path}/".startswith(_OF_THE_KERNEL)):
+        if not (self.top.is_relative_to(path) or f"{os.path.realpath(path)}/".startswith(_OF_THE_KERNEL)):
             self.outside.add(path)
 
     def _places(self, words: Iterable[str], folder: Path, root: Path, cwd: Path) -> Iterator[str]:

@@ -22,6 +22,7 @@ from nomad_testkit.files.git.listing import listing_of
 from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.files.snapshot import with_same_surroundings
+from nomad_testkit.files.snapshot_plan import require_shallow
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.outside_git import MOST_INPUTS, inputs_outside_git
@@ -64,6 +65,8 @@ class Repository:
         self.top, self.project, self._here = top, examples[0][0], Path.cwd()
         self.index = _entries(git(top, "ls-files", "--stage", "-z"))
         self.listing = listing_of(top)
+        for name in (*self.listing.tracked, *self.listing.untracked):
+            require_shallow(top, f"{top}/{name}")
         self.links = [name for name in self.listing.tracked if os.path.islink(f"{top}/{name}")]  # noqa: PTH114
         self.rule, self._own = Rule(top, examples, self.index, self.links), own_outputs(self.project)
         if temporary := temporary_directory_in(top):
@@ -142,6 +145,7 @@ class Repository:
             is_used = name.endswith(_GENERATED_MODULES) or not rule.run_folders.isdisjoint(path.parents)
             if not parts and (is_litter or not is_used):
                 continue
+            require_shallow(self.top, str(path))
             if path.is_file():
                 found[name] = parts
             elif path.is_dir() and path.resolve() not in self._own:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -73,12 +74,13 @@ def files_in(path: Path) -> Iterator[Path]:
     todo = [path]
     while todo:
         path = todo.pop()
-        if path.is_file():
-            yield path
-        elif path.is_dir() and path.resolve() != state_path().resolve():  # CI may keep it in its checkout
-            names = sorted(entry.name for entry in path.iterdir() if not is_scratch(entry.name))
-            left_out = _left_out(str(path), names)
-            todo += [path / name for name in reversed(names) if name not in left_out]
+        with suppress(PermissionError, FileNotFoundError):  # a run could not read it either
+            if path.is_file():
+                yield path
+            elif path.is_dir() and path.resolve() != state_path().resolve():  # CI may keep it in its checkout
+                names = sorted(entry.name for entry in path.iterdir() if not is_scratch(entry.name))
+                left_out = _left_out(str(path), names)
+                todo += [path / name for name in reversed(names) if name not in left_out]
 
 
 def borrow(withheld: Mapping[str, str], top: Path, copy: Path) -> list[str]:

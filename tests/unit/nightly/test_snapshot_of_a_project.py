@@ -160,7 +160,7 @@ def test_a_file_above_the_limit_is_linked_and_has_to_stay(top, little_room, name
         assert checkout.changed_inputs()[0].cause.startswith(f"{name} changed during the run")
 
 
-@pytest.mark.parametrize(("name", "length"), [("d", 800), ("d" * 20, 4085)])
+@pytest.mark.parametrize(("name", "length"), [("d", 1400), ("d" * 20, 4085)])
 def test_a_deep_directory_is_refused_unless_git_ignores_it(top, name, length):
     commit_all(top)
     path = Path("app", *[name] * ((length - len(f"{top}/app/a")) // (len(name) + 1)), "a")
@@ -181,6 +181,7 @@ def test_a_temporary_directory_in_the_checkout_is_neither_copied_nor_a_change(to
     monkeypatch.setattr(tempfile, "tempdir", None)
     with in_snapshot():
         assert (list(Path().rglob("main.tf")), os.environ["TMPDIR"]) == ([Path(MAIN)], f"{top}/tmp")
+        assert list(Path("tmp").glob("*/snapshot")) == []
         with pytest.MonkeyPatch.context() as meanwhile:
             meanwhile.chdir(top)
             assert change().parts == set()
