@@ -60,7 +60,7 @@ INSIDE = {
     "late_failures": "plugin.session results.of_errors results.result",
     "own_jobs": (
         "downloads.agents.versions scenarios.jobs.options scenarios.jobs.outcome "
-        "scenarios.jobs.sources plugin.topologies provision.terraform.jobs jobs.search"
+        "scenarios.jobs.sources plugin.example_jobs provision.terraform.jobs jobs.search"
     ),
     "own_clusters": "scenarios.rollout.change faults.network plugin.attaching",
     "test_compare": (
