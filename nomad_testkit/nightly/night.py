@@ -75,7 +75,7 @@ class ExampleRun:
     inherited: Failures = field(default_factory=dict)
     """The failures that are not the candidate's fault."""
     clusters: Clusters | None = None
-    """None if the suites leave no choice."""
+    """None if the target or the suites leave no choice."""
     tested: Tested | None = None
     results: list[Result] = field(default_factory=list)
     """What was judged outside of the suites."""

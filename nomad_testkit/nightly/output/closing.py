@@ -27,7 +27,6 @@ from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import TO_CONFIRM, Closing, Objection, Remark, listed, of_example
 from nomad_testkit.report.words import short
-from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.words import counted
 
 _WIDTH_OF_TOPICS = 50
@@ -144,9 +143,9 @@ def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[
 
 
 def _clusters_line(example: ExampleSummary) -> list[str]:
-    """Say whether there was a second cluster, unless there is never one, or no suite for it has run."""
+    """Say whether there was a second cluster, unless there was no choice, or no suite for it has run."""
     run = example.run
-    if not run.clusters or run.planned[0].settings.target != EmbeddedTarget.name:
+    if not run.clusters:
         return []
     return [] if set(run.clusters.later_suites) <= set(left_suites(example.report)) else [str(run.clusters)]
 

@@ -66,7 +66,8 @@ def _with_workers(asked: SessionRequest, example: ExampleRun, screen: Screen) ->
             screen.say(f"the rollout runs before the other suites: {reason}")
         else:
             asked = replace(asked, apart="rollout")
-    if later := later_suites(example):
+    later = later_suites(example)
+    if later and example.planned[0].settings.target == EmbeddedTarget.name:  # an account never has a second cluster
         example.clusters = Clusters(later, why_no_second_cluster(example, asked.workers + 1))
         asked = replace(asked, has_second_cluster=not example.clusters.why_one)
     return asked
