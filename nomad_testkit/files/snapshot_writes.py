@@ -29,6 +29,8 @@ class Writes:
     def __init__(self, top: Path, root: Path, directories: Collection[Path]) -> None:
         self._top, self._root, self._directories = top, root, set(directories)
         self._entries: dict[Path, _Entry] = {}
+        self._renamed: set[Path] = set()
+        """The linked files whose link the run has moved. The original is the only copy of their content."""
         self._canary = root.with_name("canary")
         """Whatever cleans the temporary directory, as a whole or by age, deletes this file too."""
         self._canary.touch()
@@ -41,6 +43,7 @@ class Writes:
     def give_back(self) -> list[Path]:
         """Repeat them, except for the paths that the user has changed too, which it returns."""
         found = list(self._walk())
+        self._renamed = set(filter(None, map(self._original_behind, found)))
         conflicts = self._delete(set(found)) if self._canary.exists() else set()
         for path in found:
             if path not in conflicts and conflicts.isdisjoint(path.parents) and not self._write(path):
@@ -56,7 +59,7 @@ class Writes:
                 continue
             if _is_directory(path) or not os.path.lexists(path):
                 continue
-            if own_signature(path) == entry.original:
+            if own_signature(path) == entry.original and path not in self._renamed:
                 path.unlink()
             else:
                 conflicts.add(path)
@@ -77,7 +80,7 @@ class Writes:
             return path.is_dir()
         if own_signature(place) == entry.copy or not (place.is_symlink() or place.is_file()):
             return True
-        if own_signature(path) != entry.original or _is_directory(path):
+        if own_signature(path) != entry.original or _is_directory(path) or path in self._renamed:
             return False
         path.parent.mkdir(parents=True, exist_ok=True)
         if place.is_symlink() or path.is_symlink():
@@ -87,6 +90,13 @@ class Writes:
         else:
             shutil.copy(place, path)
         return True
+
+    def _original_behind(self, path: Path) -> Path | None:
+        """Return the target of a link that the run has put in a new place."""
+        place = self._place_of(path)
+        if place.is_symlink() and own_signature(place) != self._entries.get(path, _Entry()).copy:
+            return place.readlink()
+        return None
 
     def _walk(self) -> Iterator[Path]:
         """Yield all that the snapshot has now, a directory before what is in it."""

@@ -236,6 +236,16 @@ def test_a_file_that_the_user_has_edited_is_not_deleted(top):
     )
 
 
+@pytest.mark.parametrize("files", [{}, {"terraform.tfstate": "new"}])
+def test_a_linked_file_that_a_run_renames_is_not_lost(top, files):
+    commit_all(top)
+    save({"terraform.tfstate": "earlier"})
+    with in_snapshot():
+        Path("terraform.tfstate").rename("backup")
+        save(files)
+    assert Path("backup").read_text() == "earlier"
+
+
 def test_what_cleans_the_temporary_directory_deletes_nothing_of_the_users(top):
     commit_all(top)
     os.utime(MAIN, (10**9, 10**9))
