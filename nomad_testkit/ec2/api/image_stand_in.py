@@ -27,7 +27,7 @@ from nomad_testkit.ec2.stand_in import BOOTS, NAME_REGEX, REPLACED, USER_AGENT, 
 from nomad_testkit.errors import WaitTimeout
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
-_PENDING_SECONDS = 10.0
+_PENDING_SECONDS, _BOOT_SECONDS = 10.0, 5.0
 _AMI_ID = re.compile(r"ami-\w+")
 _LAUNCHES = ("RunInstances", "CreateLaunchTemplate", "CreateLaunchTemplateVersion", "RequestSpotInstances")
 
@@ -223,6 +223,23 @@ class StandInResponses(Ec2Requests):
             self._await_available(self._get_param("ImageIds", []))
         images = self._replacements(filters[REPLACED]) if REPLACED in filters else self._looked_up(filters)
         return ActionResult({"Images": images})
+
+    def describe_instances(self) -> ActionResult:
+        if self.ec2_backend.held_lookups.is_build(command_of(_user_agent())):
+            self._await_sshd(self._get_param("InstanceIds", []))
+        return super().describe_instances()
+
+    def _await_sshd(self, instance_ids: Sequence[str]) -> None:
+        """Wait a little for a build's booting instance: after a refused connection, Packer pauses for 5 s."""
+        backend = self.ec2_backend
+        instances = [one for one in backend.all_instances() if one.id in instance_ids]
+
+        def probe() -> Ok[None] | Pending:
+            is_booting = any(one.state in ("pending", "running") and one.reachable is None for one in instances)
+            return Pending("booting") if is_booting else Ok(None)
+
+        with backend.hardware.lock.released(), suppress(WaitTimeout):
+            wait_until("sshd", probe, deadline=Deadline.after(_BOOT_SECONDS), interval=0.05)
 
     def _await_available(self, image_ids: Sequence[str]) -> None:
         """Wait a little for pending AMIs: after seeing one, Packer's amazon plugin 1.8 pauses for 15 s."""
