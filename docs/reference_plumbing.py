@@ -20,6 +20,7 @@ PLUMBING = {
         known_agents aliases forwarders
         survey units rename report_actions adopt_secrets connect_through_shell tunnel_to connect_consul move
     """,
+    "audit.Finding": "subjects",
     "Agent": "describe from_description",
     "Job": "follow changes host_name note_verb with_dispatched all_allocations note_tasks",
     "Deployment": "parse goes_on canaries awaits_promotion unhealthy_canaries",

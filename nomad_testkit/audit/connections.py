@@ -11,6 +11,7 @@ from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.audit.facts import ClusterFacts, HostFacts
 from nomad_testkit.audit.rule import NotChecked
 from nomad_testkit.modules.ports import Port
+from nomad_testkit.results.subject import Subject
 
 JOBS = "the ports of jobs"
 
@@ -22,6 +23,14 @@ class Connection:
     sender: HostFacts
     receiver: HostFacts
     port: Port
+    agent: AgentName
+    """Whose port it is."""
+
+    @property
+    def subject(self) -> Subject:
+        """What a finding about it is compared by."""
+        groups = {"sender": self.sender.group, "receiver": self.receiver.group}
+        return Subject(self.agent, **groups, protocol=self.port.protocol, port=self.port.number)
 
 
 def connections(cluster: ClusterFacts) -> list[Connection]:
@@ -65,4 +74,4 @@ def _to(
     for sender, receiver in pairs:
         with suppress(NotChecked, KeyError):  # the rules report an agent whose ports are unknown
             if number := receiver.agents[agent].setting(setting, 0):
-                yield from (Connection(sender, receiver, Port(one, number, purpose)) for one in protocols)
+                yield from (Connection(sender, receiver, Port(one, number, purpose), agent) for one in protocols)

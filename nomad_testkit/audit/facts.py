@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import wraps
 from pathlib import Path
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.audit.on_disk import OnDisk
-from nomad_testkit.audit.rule import Keyed, NotChecked, Text
+from nomad_testkit.audit.rule import About, Keyed, NotChecked, Text
 from nomad_testkit.cluster.missing_rules import (
     Party,
     dropped_by,
@@ -38,7 +38,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Json = Mapping[str, Any]
-Found = Iterator[tuple[Sequence["HostFacts"], Text | Keyed]]
+Said = Text | Keyed | About
+Found = Iterator[tuple[Sequence["HostFacts"], Said]]
 """What the rule of a cluster yields."""
 
 _REQUIRED: Any = object()
@@ -343,21 +344,28 @@ def each(items: Iterable[T], judge: Callable[[T], Iterable[Any]]) -> Iterator[An
         raise missed
 
 
-def per_agent(judge: Callable[[AgentFacts], Iterable[Text | Keyed]]) -> Callable[[HostFacts], Iterator[Text | Keyed]]:
-    """Turn the judge of one agent into that of a host."""
+def per_agent(judge: Callable[[AgentFacts], Iterable[Said]]) -> Callable[[HostFacts], Iterator[Said]]:
+    """Turn the judge of one agent into that of a host. A subject without an agent gets the one that was judged."""
+
+    def of_agent(agent: AgentFacts) -> Iterator[Said]:
+        for said in judge(agent):
+            if isinstance(said, About):
+                yield About(said.text, tuple(replace(one, agent=one.agent or agent.name) for one in said.subjects))
+            else:
+                yield said
 
     @wraps(judge)
-    def of_host(host: HostFacts) -> Iterator[Text | Keyed]:
-        return each(host.agents.values(), judge)
+    def of_host(host: HostFacts) -> Iterator[Said]:
+        return each(host.agents.values(), of_agent)
 
     return of_host
 
 
-def per_client(judge: Callable[[AgentFacts], Iterable[Text | Keyed]]) -> Callable[[HostFacts], Iterator[Text | Keyed]]:
+def per_client(judge: Callable[[AgentFacts], Iterable[Said]]) -> Callable[[HostFacts], Iterator[Said]]:
     """Turn the judge of a Nomad client into that of a host."""
 
     @wraps(judge)
-    def of_host(host: HostFacts) -> Iterator[Text | Keyed]:
-        return each([agent for agent in host.agents.values() if agent.name == "nomad" and agent.is_client], judge)
+    def of_client(agent: AgentFacts) -> Iterable[Said]:
+        return judge(agent) if agent.name == "nomad" and agent.is_client else ()
 
-    return of_host
+    return per_agent(of_client)

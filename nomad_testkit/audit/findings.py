@@ -6,6 +6,8 @@ from collections.abc import Mapping, Set
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal
 
+from nomad_testkit.results.subject import Subject
+
 Severity = Literal["error", "warning"]
 """An error is proven, and never intended. A warning can be intended, or is not confirmed."""
 
@@ -25,11 +27,13 @@ class Finding:
     remedy: str
     key: str = field(default="", repr=False)
     """What acceptances and baselines store of it in place of `found`, if its rule gives that."""
+    subjects: tuple[Subject, ...] = field(default=(), repr=False, compare=False)
+    """What it is about, if its rule says so."""
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types."""
         described = {**asdict(self), "hosts": list(self.hosts)}
-        del described["key"]
+        del described["key"], described["subjects"]
         return described
 
 

@@ -6,31 +6,49 @@ import inspect
 import re
 import traceback
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 
-from nomad_testkit.audit.facts import ClusterFacts, Found, HostFacts
+from nomad_testkit.audit.facts import ClusterFacts, Found, HostFacts, Said
 from nomad_testkit.audit.findings import Finding, Report, Severity
-from nomad_testkit.audit.rule import Keyed, NotChecked, Rule, Suspicion, Text
+from nomad_testkit.audit.rule import About, Keyed, NotChecked, Rule, Suspicion
 from nomad_testkit.redaction import redact
+from nomad_testkit.results.subject import Subject
 
 _MEASURE = re.compile(r"(?<![\w./=-])-?\d[\d.:-]*(?![\w/])|\b(tcp|udp)\b")
 """A number or date by itself, or a protocol: these vary between the effects of one cause."""
 _VARIANTS = 3
 
 
+@dataclass
+class _Cause:
+    """What a rule has said of one cause, on all hosts."""
+
+    hosts: set[str] = field(default_factory=set)
+    texts: dict[str, None] = field(default_factory=dict)
+    subjects: set[Subject] = field(default_factory=set)
+
+    def finding(self, rule: Rule, severity: Severity, key: str) -> Finding:
+        found = "; ".join([*self.texts][:_VARIANTS]) + ("; ..." if len(self.texts) > _VARIANTS else "")
+        hosts = tuple(sorted(self.hosts, key=_natural))
+        return Finding(rule.id, severity, hosts, found, rule.remedy, key, tuple(sorted(self.subjects)))
+
+
 def judge(cluster: ClusterFacts, rules: Sequence[Rule]) -> Report:
     """Judge the facts by each rule. One that raises anything but NotChecked is an error, and is not checked."""
     findings, not_checked, passed = [], {}, []
     for rule in rules:
-        causes: dict[tuple[Severity, str, str], tuple[dict[str, None], dict[str, None]]] = {}
+        causes: dict[tuple[Severity, str, str], _Cause] = {}
         crash = ""
         for look in _looks(cluster, rule):
             try:
                 for hosts, said in look:
-                    key, text = (redact(said.key), said.text) if isinstance(said, Keyed) else ("", said)
+                    subjects, keyed = (said.subjects, said.text) if isinstance(said, About) else ((), said)
+                    key, text = (redact(keyed.key), keyed.text) if isinstance(keyed, Keyed) else ("", keyed)
                     severity = "warning" if isinstance(text, Suspicion) else rule.severity
-                    names, texts = causes.setdefault((severity, key, _MEASURE.sub("", str(text))), ({}, {}))
-                    names.update(dict.fromkeys(host.name for host in hosts))
-                    texts[redact(str(text))] = None
+                    cause = causes.setdefault((severity, key, _MEASURE.sub("", str(text))), _Cause())
+                    cause.hosts.update(host.name for host in hosts)
+                    cause.texts[redact(str(text))] = None
+                    cause.subjects.update(one.with_names(redact) for one in subjects)
             except NotChecked as why:
                 not_checked[rule.id] = redact(str(why))
             except Exception as error:
@@ -38,9 +56,7 @@ def judge(cluster: ClusterFacts, rules: Sequence[Rule]) -> Report:
         if crash:
             not_checked[rule.id] = crash  # a waiver of the rule must not hide it
             findings.append(Finding(rule.id, "error", (), crash, "Correct the rule."))
-        for (severity, key, _), (names, texts) in causes.items():
-            found = "; ".join([*texts][:_VARIANTS]) + ("; ..." if len(texts) > _VARIANTS else "")
-            findings.append(Finding(rule.id, severity, tuple(sorted(names, key=_natural)), found, rule.remedy, key))
+        findings += [cause.finding(rule, severity, key) for (severity, key, _), cause in causes.items()]
         if not causes and rule.id not in not_checked:
             passed.append(rule.id)
     return Report(tuple(sorted(findings, key=lambda finding: finding.severity)), not_checked, tuple(passed))
@@ -61,7 +77,7 @@ def _on_cluster(rule: Rule, cluster: ClusterFacts) -> Found:
 
 def _on_host(rule: Rule, host: HostFacts) -> Found:
     texts = rule.judge(host) or ()
-    yield from (([host], text) for text in ([texts] if isinstance(texts, Text | Keyed) else texts))
+    yield from (([host], text) for text in ([texts] if isinstance(texts, Said) else texts))
 
 
 def _place(rule: Rule, error: Exception) -> str:

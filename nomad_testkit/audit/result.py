@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from datetime import date
 from typing import Any, Literal, get_args
 
@@ -11,6 +11,7 @@ from nomad_testkit.audit.findings import Finding, Report
 from nomad_testkit.audit.waivers import Waiver, is_waived
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.acceptances import utc_today
+from nomad_testkit.results.subject import Subject
 
 Status = Literal["error", "warning", "expired waiver", "unused waiver", "waived", "not checked"]
 
@@ -26,6 +27,7 @@ class Entry:
     remedy: str = ""
     key: str = ""
     """That of its finding."""
+    subjects: tuple[Subject, ...] = field(default=(), repr=False, compare=False)
 
     def __str__(self) -> str:
         return f"{self.rule}{' on ' if self.hosts else ''}{', '.join(self.hosts)}: {self.found}"
@@ -37,7 +39,7 @@ class Entry:
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types."""
         described = {**asdict(self), "hosts": list(self.hosts)}
-        del described["key"]
+        del described["key"], described["subjects"]
         return described
 
 
@@ -60,7 +62,10 @@ class Result:
 
     def entries(self) -> list[Entry]:
         """List everything but the rules that passed, the most urgent first, each text in one line."""
-        entries = [Entry(one.severity, one.rule, one.hosts, one.found, one.remedy, one.key) for one in self.findings]
+        entries = [
+            Entry(one.severity, one.rule, one.hosts, one.found, one.remedy, one.key, one.subjects)
+            for one in self.findings
+        ]
         for waiver in self.expired:
             found = f"the waiver expired on {waiver.until} and no longer applies ({waiver.reason})"
             entries.append(Entry("expired waiver", waiver.rule, waiver.hosts, found, "Remove or extend the waiver."))

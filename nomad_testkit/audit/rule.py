@@ -6,11 +6,13 @@ import inspect
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from itertools import product
 from typing import Any, Literal, get_args
 
 from nomad_testkit.audit.findings import Severity
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.scratch import with_users_paths
+from nomad_testkit.results.subject import Subject
 
 Scope = Literal["host", "cluster"]
 Worse = Literal["lower", "higher", "fuller"]
@@ -46,6 +48,24 @@ class Keyed:
     key: str
     """What is wrong, with its value, such as ``nomad: KillMode=mixed``."""
     text: Text
+
+
+@dataclass(frozen=True, slots=True)
+class About:
+    """What a bundled rule yields: a text, and the values by which two audits are compared."""
+
+    text: Text | Keyed
+    subjects: tuple[Subject, ...]
+
+
+def about(text: Text | Keyed, **values: Any) -> About:
+    """Give a text the fields of its `Subject`. A list in one of them makes a subject of each item.
+
+    >>> [one.port for one in about("two ports are open", protocol="tcp", port=[4646, 4647]).subjects]
+    [4646, 4647]
+    """
+    choices = [value if isinstance(value, list) else [value] for value in values.values()]
+    return About(text, tuple(Subject(**dict(zip(values, one, strict=True))) for one in product(*choices)))
 
 
 def unless(doubt: str, found: str) -> Text:

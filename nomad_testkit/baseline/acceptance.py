@@ -10,7 +10,6 @@ from nomad_testkit.baseline.comparison import has_finding
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import EFFECT, OBSERVATION, UNIT, UNITS, Record, kind_of
 from nomad_testkit.baseline.renaming import without_log_text
-from nomad_testkit.baseline.sources.findings import stored
 from nomad_testkit.results.acceptances import EVERY_LOSS, accepting, utc_today
 from nomad_testkit.results.result import Result
 
@@ -51,4 +50,4 @@ class Acceptance:
 
     def covers_finding(self, finding: Finding) -> bool:
         """Return whether the reviewed baseline has a finding."""
-        return self.baseline is not None and has_finding(self.baseline, finding.rule, stored(finding))
+        return self.baseline is not None and has_finding(self.baseline, finding)

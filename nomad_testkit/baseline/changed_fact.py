@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from nomad_testkit.baseline.record import Value
 
@@ -30,3 +31,5 @@ class ChangedFact:
     """Of a file or a text: its changed attributes, and its lines after ``-`` or ``+``."""
     package: str = field(default="", compare=False)
     """The package, or the upgraded agent, with which it has come or gone."""
+    about: Sequence[Mapping[str, Any]] = field(default=(), compare=False)
+    """For a finding, the fields of each `Subject`."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from nomad_testkit.audit import Finding, rules
+from nomad_testkit.audit.result import Entry
 from nomad_testkit.baseline.difference import PROBLEMS, Difference
+from nomad_testkit.baseline.known_findings import Findings, Newcomers
 from nomad_testkit.baseline.losses import is_loss, is_same, is_set
 from nomad_testkit.baseline.partners import partners_of
 from nomad_testkit.baseline.record import (
@@ -38,7 +40,7 @@ from nomad_testkit.baseline.settings.echoes import without_echoes
 from nomad_testkit.baseline.settings.of_agents import AgentSettings
 from nomad_testkit.baseline.settings.of_units import compare_units, under_one_subject
 from nomad_testkit.baseline.sources.agents import VERSION, respelled
-from nomad_testkit.baseline.sources.findings import finding_value, is_new, known_as, rule_of
+from nomad_testkit.baseline.sources.findings import rule_of
 from nomad_testkit.baseline.views.alignment import aligned
 from nomad_testkit.baseline.views.comparison import compare_view
 
@@ -90,12 +92,12 @@ def compare(old: Record, new: Record) -> Comparison:
             continue
         found = _of_group(name, with_group_names(old.groups[partners[name]], partners), group, is_resized)
         not_compared += found.not_compared
+        newcomers = Newcomers(_new_agents(old.groups[partners[name]], group), added)
         for one in found.differences:
             if _has_moved_with_the_leader(one, old, new, partners):
                 continue
             detail = one.detail or new.details.get((name, one.section, one.key), "")
-            stays_a_warning = _is_about_a_newcomer(one, old.groups[partners[name]], group, of_new_groups)
-            differences.append(replace(one, detail=detail, is_loss=one.is_loss and not stays_a_warning))
+            differences.append(_judged_finding(replace(one, detail=detail), group, newcomers, of_new_groups))
     of_views = compare_views(old, new)
     edits = without_echoes([*differences, *of_views.differences])
     return Comparison(list(map(under_one_subject, edits)), [*not_compared, *of_views.not_compared])
@@ -199,7 +201,7 @@ def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value,
     if kind in (TIMERS, REACH) and not (section in old.sections and section in new.sections):
         return
     if kind == FINDINGS:
-        before, now = _under_common_keys(before, now)
+        before = _under_common_keys(Findings.in_group(old), Findings.in_group(new))
     if kind == CONFIG:
         before = respelled(before, now)
     keys = sorted({*before, *now})
@@ -213,11 +215,11 @@ def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value,
             yield key, one, other
 
 
-def _under_common_keys(before: Facts, now: Facts) -> tuple[Facts, Facts]:
-    """Give findings that cover each other one key; their words may differ, as with the hosts that they list."""
-    covered = {key: before[known] for key in now if (known := known_as(key, before))}
-    gone = {key: value for key, value in before.items() if not known_as(key, now)}
-    return {**gone, **covered}, now
+def _under_common_keys(before: Findings, now: Findings) -> Facts:
+    """Return the earlier findings, each under the key of today's that it covers."""
+    covered = {key: before.facts[known] for key in now.facts if (known := before.covering(key, now))}
+    gone = {key: value for key, value in before.facts.items() if not now.still_has(key, before)}
+    return {**gone, **covered}
 
 
 def _is_explained(section: str, key: str, old: Group, new: Group, is_resized: bool) -> bool:
@@ -246,20 +248,19 @@ def _has(group: Group, fact: Difference) -> bool:
     return fact.key in group.sections.get(fact.section, {})
 
 
-def _is_about_a_newcomer(one: Difference, old: Group, new: Group, of_new_groups: Collection[str]) -> bool:
-    """Return whether a new warning of the audit has come with an agent or a group, as on a first night."""
-    from nomad_testkit.audit import rules
-
-    if one.section != FINDINGS or one.old is not None:
-        return False
-    rule = next((rule for rule in rules() if rule.id == rule_of(one.key)), None)
-    if rule is None or rule.severity != "warning":
-        return False
+def _new_agents(old: Group, new: Group) -> list[str]:
     added = [section for section in new.sections.keys() - old.sections.keys() if not old.why_unseen(section)]
-    new_agents = [section.partition(" ")[2] for section in added if kind_of(section) == CONFIG]
-    # The rules name the agent that they judge. Any other warning may be about what was there before.
-    names_one = any(re.search(rf"\b{agent}\b", finding_value(one.key)) for agent in new_agents)
-    return names_one or (rule.scope == "cluster" and one.key in of_new_groups)
+    return [section.partition(" ")[2] for section in added if kind_of(section) == CONFIG]
+
+
+def _judged_finding(one: Difference, group: Group, newcomers: Newcomers, of_new_groups: Collection[str]) -> Difference:
+    """Add its subjects. A new warning that has come with an agent or a group is no loss."""
+    if one.section != FINDINGS or one.new is None or (values := group.findings.get(one.key)) is None:
+        return one
+    # A rule of the whole cluster, such as one of quorums, may report the new group's defect on an old one too.
+    is_shared = values.severity == "warning" and one.key in of_new_groups and rule_of(one.key) in _rules_of_clusters()
+    stays_a_warning = one.old is None and (is_shared or newcomers.bring(values))
+    return replace(one, is_loss=one.is_loss and not stays_a_warning, about=values.described_subjects())
 
 
 def _is_upgraded(agent: str, old: Group, new: Group) -> bool:
@@ -268,8 +269,6 @@ def _is_upgraded(agent: str, old: Group, new: Group) -> bool:
 
 
 def _rules_of_clusters() -> set[str]:
-    from nomad_testkit.audit import rules
-
     return {rule.id for rule in rules() if rule.scope == "cluster"}
 
 
@@ -277,10 +276,6 @@ def _version(group: Group) -> list[Value]:
     return [group.sections.get(f"{CONFIG} {agent}", {}).get(VERSION) for agent in ("nomad", "consul")]
 
 
-def has_finding(record: Record, rule: str, found: str) -> bool:
+def has_finding(record: Record, finding: Finding | Entry) -> bool:
     """Return whether a record has a finding on any hosts, with a value that is not clearly better."""
-    for group in record.groups.values():
-        certain = {key: value for key, value in group.sections.get(FINDINGS, {}).items() if value != AT_TIMES}
-        if not is_new(rule, found, certain):
-            return True
-    return False
+    return any(Findings.in_group(group).certain().has(finding) for group in record.groups.values())

@@ -87,6 +87,7 @@ class Difference(ChangedFact):
             hosts=tuple(self.hosts) or (self.group,),
             is_loss=self.is_loss,
             differences=(asdict(self),),
+            about=tuple(self.about),
         )
 
     def _items(self) -> list[str]:

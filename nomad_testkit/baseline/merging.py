@@ -19,6 +19,7 @@ from nomad_testkit.baseline.record import (
     VARIES,
     WARNINGS,
     Facts,
+    FindingValues,
     Group,
     Value,
     kind_of,
@@ -43,6 +44,7 @@ class HostFacts:
     """The errors that occur now, and count if they recur."""
     written: Mapping[str, Facts] = field(default_factory=dict)
     context: Mapping[str, Facts] = field(default_factory=dict)
+    findings: Mapping[str, FindingValues] = field(default_factory=dict)
 
     def add(self, section: str, key: str, value: Value, detail: str = "") -> None:
         """Add a fact."""
@@ -110,6 +112,9 @@ def as_group(hosts: Mapping[str, HostFacts], roles: tuple[str, ...]) -> Group:
             values = [one.sections.get(section, {}).get(key) for one in facts]
             if is_set(common) and any(value == AT_TIMES or not is_set(value) for value in values):
                 uneven.setdefault(section, []).append(key)
+    findings: dict[str, FindingValues] = {}
+    for one in facts:
+        findings |= {key: values.joined(findings.get(key)) for key, values in one.findings.items()}
     return Group(
         sections=sections,
         hosts=len(facts),
@@ -122,6 +127,7 @@ def as_group(hosts: Mapping[str, HostFacts], roles: tuple[str, ...]) -> Group:
             for name, one in hosts.items()
         },
         written=written_on([one.written for one in facts if one.written]),
+        findings=findings,
     )
 
 

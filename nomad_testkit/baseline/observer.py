@@ -28,6 +28,7 @@ from nomad_testkit.baseline.record import (
     TASK_STARTS,
     UNIT,
     Facts,
+    FindingValues,
     Group,
     Identity,
     Record,
@@ -205,17 +206,19 @@ class Observer:
         result = apply_waivers(report, self._waivers, groups)
         general = general_for(host)
         known: dict[str, Value] = {}
+        values: dict[str, FindingValues] = {}
         for rule in result.not_checked:
             known |= findings.not_checked(rule)
         # A waived finding is never new, and is not new either once its waiver has gone.
         for waived, _ in result.waived:
-            known[findings.key_of(waived.rule, general(findings.stored(waived)))] = AT_TIMES
+            key = findings.key_of(waived.rule, general(findings.stored(waived)))
+            known[key], values[key] = AT_TIMES, findings.values_of(waived).joined(values.get(key))
         for one in result.findings:
             if host.name in one.hosts or not one.hosts:
-                fact = findings.facts_of([(one.rule, general(findings.stored(one)))])
-                known |= fact
-                facts.details[FINDINGS, next(iter(fact))] = f"{one.found}; remedy: {one.remedy}"
-        facts.sections[FINDINGS] = known
+                ((key, measure),) = findings.facts_of([(one.rule, general(findings.stored(one)))]).items()
+                known[key], values[key] = measure, findings.values_of(one).joined(values.get(key))
+                facts.details[FINDINGS, key] = f"{one.found}; remedy: {one.remedy}"
+        facts.sections[FINDINGS], facts.findings = known, values
 
 
 def _has(record: Record, group: str, section: str, key: str) -> bool:

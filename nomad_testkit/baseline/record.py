@@ -6,13 +6,14 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nomad_testkit.errors import TestkitError, UsageError, os_errors_as
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.ownership import replace_user_file
 from nomad_testkit.files.private import private_folder
 from nomad_testkit.results.result import FAILED, PASSED, WARNED, Result
+from nomad_testkit.results.subject import Subject
 
 if TYPE_CHECKING:
     from nomad_testkit.examples.example import Example
@@ -71,6 +72,22 @@ def recorded_name(example: Example | None) -> str:
     return "Terraform" if example.can_reapply else example.name
 
 
+class FindingValues(NamedTuple):
+    """What a finding is compared by, besides its rule."""
+
+    severity: str
+    """Its own: a finding that is not confirmed is a warning, whatever its rule."""
+    subjects: frozenset[Subject]
+
+    def joined(self, other: FindingValues | None) -> FindingValues:
+        """Add the subjects of another finding with the same key."""
+        return self._replace(subjects=self.subjects | other.subjects) if other else self
+
+    def described_subjects(self) -> tuple[dict[str, Any], ...]:
+        """Return them as JSON types."""
+        return tuple(one.describe() for one in sorted(self.subjects))
+
+
 @dataclass(frozen=True)
 class Group:
     """What the hosts of one group had in common."""
@@ -90,6 +107,8 @@ class Group:
     """Facts that may explain a difference, and are neither compared nor stored."""
     written: Mapping[str, Facts] = field(default_factory=dict)
     """What the team has set for its agents and units, or in its files. Release 0.7 neither stores nor reads it."""
+    findings: Mapping[str, FindingValues] = field(default_factory=dict)
+    """By the keys of the section FINDINGS. Releases up to 0.9 neither store nor read them."""
 
     def is_on_every_host(self, section: str, key: str) -> bool:
         """Return whether all hosts are known to have had one of its facts."""
@@ -111,6 +130,11 @@ class Group:
             described["definitions"] = dict(sorted(self.definitions.items()))
         if self.written:
             described["written"] = {key: dict(sorted(facts.items())) for key, facts in sorted(self.written.items())}
+        if self.findings:
+            described["findings"] = {
+                key: {"severity": one.severity, "subjects": list(one.described_subjects())}
+                for key, one in sorted(self.findings.items())
+            }
         return described
 
     def why_unseen(self, section: str) -> str:
@@ -203,6 +227,10 @@ def _groups(stored: Mapping[str, Any]) -> dict[str, Group]:
             uneven={key: list(keys) for key, keys in group["uneven"].items()} if "uneven" in group else None,
             definitions=dict(group.get("definitions", {})),
             written={key: _facts(key, values) for key, values in group.get("written", {}).items()},
+            findings={
+                key: FindingValues(str(one["severity"]), frozenset(map(Subject.from_description, one["subjects"])))
+                for key, one in group.get("findings", {}).items()
+            },
         )
         for name, group in stored.items()
     }

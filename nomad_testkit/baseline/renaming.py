@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from itertools import filterfalse
 
+from nomad_testkit.baseline.known_findings import Findings, with_todays_groups
 from nomad_testkit.baseline.record import AT_TIMES, ERRORS, FINDINGS, MASKED, UNITS, WARNINGS, Facts, Group, Record
 from nomad_testkit.baseline.sources.logs import message_key
 
@@ -56,11 +58,12 @@ def _with_sections(sections: Mapping[str, Facts], names: Mapping[str, str]) -> d
 
 def with_group_names(group: Group, partners: Mapping[str, str]) -> Group:
     """Rename the groups that findings mention; `partners` has the earlier name of each of today's."""
+    group = with_todays_groups(group, {before: now for now, before in partners.items()})
     names = {before: now for now, before in partners.items() if before != now}
     if not names or FINDINGS not in group.sections:
         return group
     facts = dict(group.sections[FINDINGS])
-    for key in group.sections[FINDINGS]:
+    for key in filterfalse(Findings.in_group(group).subjects, group.sections[FINDINGS]):
         renamed = re.sub(r"[\w-]+", lambda word: names.get(word[0], word[0]), key)
         if renamed != key:  # either form is known, since a name such as "clients" may also be a plain word
             facts[key] = facts[renamed] = AT_TIMES

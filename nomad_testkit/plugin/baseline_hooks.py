@@ -28,6 +28,8 @@ KNOWN = "known warning"
 _LOSS_SECONDS_IN_A_TRIAL = 15.0
 """The night has already shown that the loss lasts."""
 NOT_COMPARED = "not compared"
+REPLACED = "replaced"
+"""The name of a test's property with the address of a resource that the upgrade replaces."""
 STOPPED_WATCHING = "stopped watching"
 """The name of a test's property, if a loss has ended the comparison before a new error could recur."""
 _TOLD = ("accepted loss", "changed", NOT_COMPARED)
@@ -118,9 +120,8 @@ def is_known(config: pytest.Config, entry: Entry) -> bool:
     if entry.status != "warning" or (record := baseline_of(config)) is None:
         return False
     from nomad_testkit.baseline.comparison import has_finding
-    from nomad_testkit.baseline.sources.findings import stored
 
-    return has_finding(record, entry.rule, stored(entry))
+    return has_finding(record, entry)
 
 
 def tell(item: pytest.Item, heading: str, lines: Iterable[str]) -> None:

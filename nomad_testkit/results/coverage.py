@@ -14,6 +14,8 @@ REWORDED = {
     r" sees no peers": " reports no peers",
     # With "is missing" it is as long as before: a long item is cut at a fixed place, and has a checksum of the rest.
     r" thing\(s\) that are needed": " of the requirements",
+    # A finding is about a port. Which security groups its hosts have is no part of it.
+    r"(bound rule of <id>)( or <id>)+": r"\1",
 }
 """For each of our messages that has changed, a pattern of its earlier words, and today's. Rows are never removed."""
 

@@ -81,6 +81,8 @@ class Result:
     """For a failure that is not judged since it may be the test's fault: its cause if the subject has passed before."""
     caused_by: tuple[str, ...] = ()
     """The ids of the losses below which it is shown. Unlike with `follows`, it still fails once they are accepted."""
+    about: tuple[Mapping[str, Any], ...] = ()
+    """For a finding, the fields of each `Subject`."""
 
     @property
     def masked_values(self) -> tuple[str, ...]:
@@ -150,6 +152,7 @@ def _as_one(alike: Sequence[Result]) -> Result:
         excuse=first.excuse if all(one.excuse for one in worst) else "",
         is_loss=all(one.is_loss for one in worst),
         is_fatal=any(one.is_fatal for one in worst),
+        about=tuple({json.dumps(fields): fields for one in worst for fields in one.about}.values()),
         differences=tuple({json.dumps(fields): fields for one in alike for fields in one.differences}.values()),
     )
 

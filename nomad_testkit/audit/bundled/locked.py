@@ -23,7 +23,7 @@ from nomad_testkit.audit.facts import (
 )
 from nomad_testkit.audit.firewall import blocking_rule
 from nomad_testkit.audit.observe import ANONYMOUS, ANONYMOUS_TOKEN
-from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
+from nomad_testkit.audit.rule import About, NotChecked, Suspicion, about, unless
 from nomad_testkit.audit.rule import rule as any_rule
 from nomad_testkit.audit.tokenless import written
 from nomad_testkit.checks import agent_token
@@ -88,18 +88,20 @@ def _exposed(agent: AgentFacts) -> dict[int, str]:
     "it listens there without ACLs or client certificates.",
 )
 @per_agent
-def api_open_to_world(agent: AgentFacts) -> Iterator[Text]:
+def api_open_to_world(agent: AgentFacts) -> Iterator[About]:
     """Anybody on the internet can run programs on the hosts, or read and change all data."""
     rules = "" if isinstance(agent.host.sections, NotChecked) else agent.host.section("firewall")
     for port, why in _exposed(agent).items():
         read = blocking_rule(rules, _STRANGER, Port("tcp", port, "API"))
         found = f"{agent.name}'s API on port {port} is public ({why}), and {_without_acls(agent)}"
-        yield unless(read and f"that a connection passes the host's firewall, which has `{read}`", found)
+        yield about(
+            unless(read and f"that a connection passes the host's firewall, which has `{read}`", found), port=port
+        )
 
 
 @rule("port-open-to-world", "warning", remedy="Admit only the cluster's hosts and your own networks.")
 @per_agent
-def port_open_to_world(agent: AgentFacts) -> Iterator[str]:
+def port_open_to_world(agent: AgentFacts) -> Iterator[About]:
     """The agents' ports are not made for the internet, whatever protects them."""
     if agent.name == "nomad":
         paths = ["Ports.HTTP", "Ports.RPC", "Ports.Serf"] if agent.is_server else ["Ports.HTTP"]
@@ -109,15 +111,17 @@ def port_open_to_world(agent: AgentFacts) -> Iterator[str]:
             paths.append("ServerPort")
     ports = [port for path in paths if (port := agent.setting(path, 0)) > 0 and port not in _exposed(agent)]
     if opened := {port: why for port in ports if (why := _from_anywhere(agent.host, port))}:
-        yield f"{next(iter(opened.values()))} to {agent.name}'s ports {', '.join(map(str, opened))}"
+        yield about(
+            f"{next(iter(opened.values()))} to {agent.name}'s ports {', '.join(map(str, opened))}", port=list(opened)
+        )
 
 
 @rule("acls-disabled", "warning", remedy='Enable ACLs; for Consul, with default_policy = "deny".')
 @per_agent
-def acls_disabled(agent: AgentFacts) -> Iterator[str]:
+def acls_disabled(agent: AgentFacts) -> Iterator[About]:
     """Every task and every host that reaches the API has full access."""
     if why := _without_acls(agent):
-        yield f"{agent.name}: {why}"
+        yield about(f"{agent.name}: {why}", name=why)
 
 
 @rule(
@@ -127,12 +131,12 @@ def acls_disabled(agent: AgentFacts) -> Iterator[str]:
     proof="The agent keeps logging that ACLs block the updates of its own node.",
 )
 @per_agent
-def agent_token_missing(agent: AgentFacts) -> Iterator[str]:
+def agent_token_missing(agent: AgentFacts) -> Iterator[About]:
     """A Consul agent without a valid token cannot update its node, or remove stale services from the catalog."""
     if agent.name != "consul" or not agent.setting("ACLsEnabled", False):
         return
     if not known(agent.is_token_accepted):
-        yield "consul has no agent token that its servers accept: ACLs block the updates of its node"
+        yield about("consul has no agent token that its servers accept: ACLs block the updates of its node")
     elif str(agent.setting("Logging.LogLevel", "")).lower().startswith("err"):
         raise NotChecked("needs a Consul agent that logs warnings")
 
@@ -153,12 +157,28 @@ def anonymous_may_write(cluster: ClusterFacts) -> Found:
             return
         rights, found = known(agent.tokenless), "consul lets requests without a token write {}, by {} token"
         if rights.by_anonymous:
-            yield [agent.host], found.format(_listed(rights.by_anonymous), "the anonymous")
+            yield (
+                [agent.host],
+                about(
+                    found.format(_listed(rights.by_anonymous), "the anonymous"),
+                    agent="consul",
+                    setting="anonymous",
+                    name=_named(rights.by_anonymous),
+                ),
+            )
         if rights.by_default:
             # A default token for a host's own node or services is common.
             is_narrow = all(name or kind == "session" for kind, name in rights.by_default)
             doubt = "that this is more than the host's programs need" if is_narrow else ""
-            yield [agent.host], unless(doubt, found.format(_listed(rights.by_default), "the agent's default"))
+            yield (
+                [agent.host],
+                about(
+                    unless(doubt, found.format(_listed(rights.by_default), "the agent's default")),
+                    agent="consul",
+                    setting="default",
+                    name=_named(rights.by_default),
+                ),
+            )
 
     def judge(name: AgentName) -> Found:
         servers = cluster.with_role(f"{name}_servers")
@@ -169,20 +189,36 @@ def anonymous_may_write(cluster: ClusterFacts) -> Found:
         asked_none = all(isinstance(agent.tokenless, NotChecked) for agent in agents)
         if asked_none and (rules := list(written(cluster.response(name, ANONYMOUS_TOKEN) or {}))):
             found = f"the policies of consul's anonymous token write {_listed(rules)}"
-            yield servers, Suspicion(found, "that an agent authorizes it")
+            yield (
+                servers,
+                about(
+                    Suspicion(found, "that an agent authorizes it"),
+                    agent="consul",
+                    setting="anonymous",
+                    name=_named(rules),
+                ),
+            )
         yield from each(agents, of_agent)
 
     return each(cluster.agents, judge)
 
 
 def _listed(resources: Sequence[tuple[str, str]]) -> str:
-    return ", ".join(f"{kind} {name}".strip() for kind, name in resources[:12])
+    return ", ".join(_named(resources[:12]))
 
 
-def _of_nomad(policy: Json) -> Iterator[Text]:
+def _named(resources: Sequence[tuple[str, str]]) -> list[str]:
+    return [f"{kind} {name}".strip() for kind, name in resources]
+
+
+def _of_nomad(policy: Json) -> Iterator[About]:
     if not (parsed := policy.get("RulesJSON")):
         if rights := [value for _, value in values_in(policy.get("Rules") or "") if _WRITES.fullmatch(value)]:
-            yield Suspicion(f"nomad's policy anonymous has {rights[0]}", "that Nomad grants it; it shows only the text")
+            yield about(
+                Suspicion(f"nomad's policy anonymous has {rights[0]}", "that Nomad grants it; it shows only the text"),
+                agent="nomad",
+                name=rights,
+            )
         return
     rights = [f"{kind.lower()} write" for kind in parsed if at(parsed, f"{kind}.Policy") == "write"]
     for kind, noun in (("Namespaces", "namespace"), ("NodePools", "node pool")):
@@ -194,7 +230,7 @@ def _of_nomad(policy: Json) -> Iterator[Text]:
                     right = what[0] if one is block else f"{what[0]} of variables"
                     rights.append(f"{right} in the {noun} {block['Name']}")
     if rights:
-        yield f"nomad's policy anonymous grants {', '.join(rights)}"
+        yield about(f"nomad's policy anonymous grants {', '.join(rights)}", agent="nomad", name=rights)
 
 
 def _encrypts_rpc(agent: AgentFacts) -> bool:
@@ -207,19 +243,19 @@ def _encrypts_rpc(agent: AgentFacts) -> bool:
 
 @rule("tls-disabled", "warning", remedy="Enable TLS 1.2 or later for RPC and HTTP on all agents.")
 @per_agent
-def tls_disabled(agent: AgentFacts) -> Iterator[str]:
+def tls_disabled(agent: AgentFacts) -> Iterator[About]:
     """Tokens and jobs cross the network in plain text, and any host can act as an agent."""
     if not _encrypts_rpc(agent):
-        yield f"{agent.name}'s RPC does not use TLS"
+        yield about(f"{agent.name}'s RPC does not use TLS", name="RPC")
     elif agent.name == "nomad" and agent.setting("TLSConfig.RPCUpgradeMode", None):
-        yield "nomad also accepts RPC without TLS (rpc_upgrade_mode)"
+        yield about("nomad also accepts RPC without TLS (rpc_upgrade_mode)", setting="TLSConfig.RPCUpgradeMode")
     elif agent.name == "nomad" and not agent.setting("TLSConfig.EnableHTTP", None) and _open_apis(agent):
-        yield "nomad's HTTP API does not use TLS"
+        yield about("nomad's HTTP API does not use TLS", name="HTTP")
     elif agent.name == "consul" and agent.setting("HTTPPort", -1) in _open_apis(agent):
-        yield "consul's HTTP API serves other hosts without TLS"
+        yield about("consul's HTTP API serves other hosts without TLS", name="HTTP")
     version = agent.setting("TLSConfig.TLSMinVersion", None) or agent.setting("TLS.InternalRPC.TLSMinVersion", "")
     if version.lower() in ("tls10", "tls11", "tlsv1_0", "tlsv1_1"):
-        yield f"{agent.name} accepts {version}"
+        yield about(f"{agent.name} accepts {version}", name=version)
 
 
 @rule(
@@ -229,7 +265,7 @@ def tls_disabled(agent: AgentFacts) -> Iterator[str]:
     proof="The TLS settings that the running agent reports.",
 )
 @per_agent
-def tls_unverified(agent: AgentFacts) -> Iterator[str]:
+def tls_unverified(agent: AgentFacts) -> Iterator[About]:
     """A client's certificate passes for a server's, or none is needed; either gives access to all data."""
     if not _encrypts_rpc(agent):
         return
@@ -241,20 +277,23 @@ def tls_unverified(agent: AgentFacts) -> Iterator[str]:
             needed.append("VerifyIncoming")
         off = [name for name in needed if not _tls(agent, "InternalRPC", name)]
     if off:
-        yield f"{agent.name} uses TLS without {' and '.join(off)}"
+        yield about(f"{agent.name} uses TLS without {' and '.join(off)}", setting=off)
 
 
 @rule("gossip-unencrypted", "warning", remedy="Give all agents the same key in the setting encrypt.")
 @per_agent
-def gossip_unencrypted(agent: AgentFacts) -> Iterator[str]:
+def gossip_unencrypted(agent: AgentFacts) -> Iterator[About]:
     """Any host that reaches the port can join, or declare members dead."""
     encrypted = at(
         known(agent.observed), "stats.serf.encrypted" if agent.name == "nomad" else "Stats.serf_lan.encrypted"
     )
     if encrypted == "false":
-        yield f"{agent.name}'s gossip is not encrypted"
+        yield about(f"{agent.name}'s gossip is not encrypted", setting="encrypt")
     elif encrypted and agent.setting("StaticRuntimeConfig.EncryptVerifyIncoming", None) is False:
-        yield "consul also accepts unencrypted gossip (encrypt_verify_incoming)"
+        yield about(
+            "consul also accepts unencrypted gossip (encrypt_verify_incoming)",
+            setting="StaticRuntimeConfig.EncryptVerifyIncoming",
+        )
 
 
 @rule(
@@ -264,7 +303,7 @@ def gossip_unencrypted(agent: AgentFacts) -> Iterator[str]:
     proof="The settings and listeners that the running agent reports, and its ACLs.",
 )
 @per_agent
-def remote_execution(agent: AgentFacts) -> Iterator[Text]:
+def remote_execution(agent: AgentFacts) -> Iterator[About]:
     """Without ACLs, whoever reaches Consul can run commands on the host."""
     if agent.name != "consul":
         return
@@ -276,31 +315,33 @@ def remote_execution(agent: AgentFacts) -> Iterator[Text]:
         writers = agent.setting("AllowWriteHTTPFrom", ())
         if not writers or any(str(one).endswith("/0") for one in writers):
             doubt = "" if _open_apis(agent) else "that an untrusted program reaches its API, which other hosts do not"
-            yield unless(doubt, f"consul has enable_script_checks = true, and {why}")
+            yield about(
+                unless(doubt, f"consul has enable_script_checks = true, and {why}"), setting="EnableRemoteScriptChecks"
+            )
     if _without_acls(agent) and agent.required_setting("DisableRemoteExec") is False:
-        yield f"consul has disable_remote_exec = false, and {why}"
+        yield about(f"consul has disable_remote_exec = false, and {why}", setting="DisableRemoteExec")
 
 
 @rule("jobs-get-root", "warning", remedy="Enable ACLs, or disable raw_exec and privileged containers.")
 @per_client
-def jobs_get_root(agent: AgentFacts) -> Iterator[str]:
+def jobs_get_root(agent: AgentFacts) -> Iterator[About]:
     """Without ACLs, whoever reaches Nomad becomes root on the client."""
     if _without_acls(agent):
         if "raw_exec" in healthy_drivers(agent.host.node):
-            yield "raw_exec is enabled, and ACLs are disabled"
+            yield about("raw_exec is enabled, and ACLs are disabled", name="raw_exec")
         if at(agent.host.node, "Attributes", {}).get("driver.docker.privileged.enabled") in ("true", "1"):
-            yield "docker has allow_privileged, and ACLs are disabled"
+            yield about("docker has allow_privileged, and ACLs are disabled", name="docker")
 
 
 @rule("consul-as-root", "warning", remedy="Set User= in Consul's unit.", on_images=True)
 @per_agent
-def consul_as_root(agent: AgentFacts) -> Iterator[str]:
+def consul_as_root(agent: AgentFacts) -> Iterator[About]:
     """Consul needs no privileges, and its script checks and watches run with them."""
     if agent.name != "consul":
         return
     by_unit = agent.unit and agent.unit.get("User") in ("", "root") and agent.unit.get("DynamicUser") != "yes"
     if agent.section("uid") == "0" or (not agent.section("uid") and by_unit):
-        yield "consul runs as root"
+        yield about("consul runs as root", setting="User")
 
 
 @rule(
@@ -312,16 +353,16 @@ def consul_as_root(agent: AgentFacts) -> Iterator[str]:
     "file or command line.",
 )
 @per_agent
-def secret_readable(agent: AgentFacts) -> Iterator[Text]:
+def secret_readable(agent: AgentFacts) -> Iterator[About]:
     """Every user of the host, and so every task without isolation, can read a key or a token."""
     lines = agent.section("readable").splitlines()
     real = dict(line.partition("\t")[::2] for line in agent.section("real").splitlines())
     loaded = {real.get(path, path) for path in agent.on_disk.with_secrets(agent.name)}
     for path in (path for path in lines if path.startswith("/")):
         doubt = "" if path in loaded or f"used {path}" in lines else "that it is in use"
-        yield unless(doubt, f"{path} has a key or a token, and every user can read it")
+        yield about(unless(doubt, f"{path} has a key or a token, and every user can read it"), path=path)
     if agent.section("arguments"):
-        yield f"the command line of {agent.name} has a key or a token"
+        yield about(f"the command line of {agent.name} has a key or a token", name="command line")
     if "unchecked" in lines:
         raise NotChecked("needs chroot and the user nobody")
 
@@ -335,24 +376,24 @@ def secret_readable(agent: AgentFacts) -> Iterator[Text]:
     "directory.",
 )
 @per_agent
-def config_writable(agent: AgentFacts) -> Iterator[str]:
+def config_writable(agent: AgentFacts) -> Iterator[About]:
     """Every user of the host can take over the agent at its next start."""
     for path in dict.fromkeys(agent.section("writable").splitlines()):
         if path == "unchecked":
             raise NotChecked("needs chroot and the user nobody")
-        yield f"every user can write to {path}"
+        yield about(f"every user can write to {path}", path=path)
 
 
 @rule("secret-in-user-data", "warning", remedy="Let the user data fetch secrets from Secrets Manager or SSM.")
-def secret_in_user_data(host: HostFacts) -> Iterator[Text]:
+def secret_in_user_data(host: HostFacts) -> Iterator[About]:
     """Tasks read the user data from the metadata service, and so does everybody who may describe the instance."""
     if host.section("user-data"):
-        yield Suspicion("the user data has a private key, a gossip key or a token", "that it is in use")
+        yield about(Suspicion("the user data has a private key, a gossip key or a token", "that it is in use"))
 
 
 @rule("imdsv1", "warning", remedy='Set http_tokens = "required" in the metadata options.')
-def imdsv1(host: HostFacts) -> Iterator[str]:
+def imdsv1(host: HostFacts) -> Iterator[About]:
     """A task that can be tricked into one GET request gives away the credentials of the host's role."""
     options = host.cloud.instance(host).get("MetadataOptions", {})
     if options.get("HttpEndpoint") != "disabled" and options.get("HttpTokens") == "optional":
-        yield "HttpTokens is optional"
+        yield about("HttpTokens is optional")

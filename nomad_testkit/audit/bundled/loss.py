@@ -13,12 +13,13 @@ from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.audit.bundled.restart import seconds
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, Found, HostFacts, at, each, known, per_agent, per_client
 from nomad_testkit.audit.observe import AUTOPILOT, PEERS, RAFT
-from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
+from nomad_testkit.audit.rule import About, NotChecked, Suspicion, about, unless
 from nomad_testkit.audit.rule import rule as any_rule
 
 rule = partial(any_rule, topic="Survives a loss")
 
 _REPLACING = ("Launch", "HealthCheck", "ReplaceUnhealthy")
+_CLEANUP = {"consul": "AutopilotCleanupDeadServers", "nomad": "Autopilot.CleanupDeadServers"}
 
 
 def _voters(cluster: ClusterFacts) -> Iterator[tuple[AgentName, list[HostFacts], int]]:
@@ -39,7 +40,7 @@ def single_server(cluster: ClusterFacts) -> Found:
     """The loss of the only server loses the cluster's state."""
     for agent, servers, count in _voters(cluster):
         if count == 1:
-            yield servers, f"{agent} has 1 voter"
+            yield servers, about(f"{agent} has 1 voter", agent=agent)
 
 
 @rule(
@@ -54,7 +55,10 @@ def even_voters(cluster: ClusterFacts) -> Found:
     for agent, servers, count in _voters(cluster):
         if count and count % 2 == 0:
             doubt = "that all peers vote" if isinstance(cluster.observed[agent, RAFT], NotChecked) else ""
-            yield servers, unless(doubt, f"{agent} has {count} voters, of which {(count - 1) // 2} may fail")
+            yield (
+                servers,
+                about(unless(doubt, f"{agent} has {count} voters, of which {(count - 1) // 2} may fail"), agent=agent),
+            )
 
 
 @rule(
@@ -75,7 +79,7 @@ def quorum_in_one_zone(cluster: ClusterFacts) -> Found:
         ((zone, count),) = zones.most_common(1)
         if len(servers) - count <= len(servers) // 2:
             there = [host for host in servers if host.host.instance.availability_zone == zone]
-            yield there, f"{count} of {len(servers)} {agent} servers are in the zone {zone}"
+            yield there, about(f"{count} of {len(servers)} {agent} servers are in the zone {zone}", agent=agent)
 
 
 @rule(
@@ -93,7 +97,10 @@ def bootstrap_too_low(cluster: ClusterFacts) -> Found:
         expect = agent.setting("Server.BootstrapExpect", None) or agent.setting("BootstrapExpect", None) or 0
         expect = 1 if agent.setting("Bootstrap", None) else expect
         if 0 < expect <= count // 2:
-            yield [agent.host], f"{agent.name} has bootstrap_expect = {expect} with {count} servers"
+            yield (
+                [agent.host],
+                about(f"{agent.name} has bootstrap_expect = {expect} with {count} servers", agent=agent.name),
+            )
 
     return each([agent for host in cluster.hosts for agent in host.agents.values() if agent.is_server], judge)
 
@@ -104,7 +111,10 @@ def dead_servers_stay(cluster: ClusterFacts) -> Found:
 
     def judge(agent: AgentName) -> Found:
         if at(cluster.response(agent, AUTOPILOT), "CleanupDeadServers") is False:
-            yield cluster.with_role(f"{agent}_servers"), f"{agent}'s autopilot has CleanupDeadServers = false"
+            yield (
+                cluster.with_role(f"{agent}_servers"),
+                about(f"{agent}'s autopilot has CleanupDeadServers = false", agent=agent, setting=_CLEANUP[agent]),
+            )
 
     return each(cluster.agents, judge)
 
@@ -145,9 +155,16 @@ def no_retry_join(cluster: ClusterFacts) -> Found:
             f"{part}.ServerJoin.RetryMaxAttempts", None
         )
         if limit and _joins(agent):
-            yield [agent.host], f"{agent.name} gives up joining after {limit} attempts (retry_max)"
+            yield (
+                [agent.host],
+                about(
+                    f"{agent.name} gives up joining after {limit} attempts (retry_max)",
+                    agent=agent.name,
+                    setting="retry_max",
+                ),
+            )
         elif not _joins(agent) and not _joins_by_consul(agent):
-            yield [agent.host], f"{agent.name} has no retry_join"
+            yield [agent.host], about(f"{agent.name} has no retry_join", agent=agent.name, setting="retry_join")
 
     return each(_others(cluster), judge)
 
@@ -164,9 +181,12 @@ def fixed_join_addresses(cluster: ClusterFacts) -> Found:
         named = [host for host in servers if host.host.addresses & set(addresses)]
         said = f"{agent.name}'s retry_join has only {', '.join(sorted(addresses))}"
         if len(addresses) == len(named) == 1 < len(servers) and named != [agent.host]:
-            yield [agent.host], f"{said}, one of {len(servers)} servers"
+            yield [agent.host], about(f"{said}, one of {len(servers)} servers", agent=agent.name, name="one server")
         elif named and all(cluster.cloud.scaling_group(host) for host in named):
-            yield [agent.host], f"{said}, which an auto scaling group replaces"
+            yield (
+                [agent.host],
+                about(f"{said}, which an auto scaling group replaces", agent=agent.name, name="replaced"),
+            )
 
     return each(_others(cluster), judge)
 
@@ -206,7 +226,10 @@ def join_tag_unmatched(cluster: ClusterFacts) -> Found:
             values = ", ".join(query.get("tag_value", "") for query in queries)
             is_here = all(query.get("region", cluster.cloud.region) == cluster.cloud.region for query in queries)
             found = f"{agent.name} joins by tag_value={values}, which no server has under that tag_key"
-            yield [agent.host], unless("" if is_here else "that the other region has no such host", found)
+            yield (
+                [agent.host],
+                about(unless("" if is_here else "that the other region has no such host", found), agent=agent.name),
+            )
 
     return each(_others(cluster), judge)
 
@@ -240,7 +263,10 @@ def gossip_key_stale(cluster: ClusterFacts) -> Found:
             others = [host.agents[agent.name].on_disk.gossip_key for host in cluster.hosts if agent.name in host.agents]
             some_are_current = any(one and one in keyring for one in others)
             doubt = "that new hosts get it; some have the current key" if some_are_current else ""
-            yield [agent.host], unless(doubt, f"{agent.name}'s configured gossip key is not in its keyring")
+            yield (
+                [agent.host],
+                about(unless(doubt, f"{agent.name}'s configured gossip key is not in its keyring"), agent=agent.name),
+            )
 
     return each([agent for host in cluster.hosts for agent in host.agents.values()], judge)
 
@@ -249,19 +275,21 @@ def gossip_key_stale(cluster: ClusterFacts) -> Found:
     "server-leaves", "warning", remedy="Let servers stay in the peer set when they stop; autopilot removes dead ones."
 )
 @per_agent
-def server_leaves(agent: AgentFacts) -> Iterator[str]:
+def server_leaves(agent: AgentFacts) -> Iterator[About]:
     """A server that leaves at each stop shrinks the peer set, and a restart of several loses the quorum for good."""
     if agent.is_server and not (agent.name == "nomad" and agent.is_client) and (setting := _leaves(agent)):
-        yield f"the {agent.name} server leaves when its unit stops ({setting})"
+        yield about(f"the {agent.name} server leaves when its unit stops ({setting})", setting=setting.split()[0])
 
 
 @rule("client-stays", "warning", remedy="Let Consul clients leave when they stop (leave_on_terminate = true).")
 @per_agent
-def client_stays(agent: AgentFacts) -> Iterator[str]:
+def client_stays(agent: AgentFacts) -> Iterator[About]:
     """Each terminated host stays in Consul's catalog for three days, with its services failing."""
     if agent.name == "consul" and agent.is_client and not _leaves(agent):
         setting = "SkipLeaveOnInt = true" if agent.stop_signal == "Int" else "LeaveOnTerm = false"
-        yield f"the consul client does not leave at its unit's stop signal ({setting})"
+        yield about(
+            f"the consul client does not leave at its unit's stop signal ({setting})", setting=setting.split()[0]
+        )
 
 
 def _leaves(agent: AgentFacts) -> str:
@@ -281,7 +309,7 @@ def _interrupts(agent: AgentFacts) -> bool:
 
 @rule("no-drain", "warning", remedy="Set drain_on_shutdown and leave_on_terminate, or drain in a lifecycle hook.")
 @per_client
-def no_drain(agent: AgentFacts) -> Iterator[Text]:
+def no_drain(agent: AgentFacts) -> Iterator[About]:
     """A client that is scaled in loses its allocations instead of migrating them."""
     drain, host = agent.setting("Client.Drain", None), agent.host
     # ExecStop may choose the signal, so that a mere restart does not drain.
@@ -289,31 +317,34 @@ def no_drain(agent: AgentFacts) -> Iterator[Text]:
     if drain is not None and any(agent.required_setting(f"LeaveOn{signal}") for signal in signals):
         deadline, stop = at(drain, "Deadline", "1h"), agent.unit.get("TimeoutStopUSec", "infinity")
         if seconds(deadline) > seconds(stop):
-            yield f"the drain may take {deadline}, but systemd kills nomad after {stop} (TimeoutStopSec)"
+            yield about(
+                f"the drain may take {deadline}, but systemd kills nomad after {stop} (TimeoutStopSec)",
+                setting="TimeoutStopSec",
+            )
         return
     group = None if int(host.section("drain") or 0) else host.cloud.scaling_group(host)
     if group and not any("TERMINATING" in hook["LifecycleTransition"] for hook in host.cloud.lifecycle_hooks(group)):
         unused = f"drain_on_shutdown has no effect without LeaveOn{agent.stop_signal}"
         found = f"{'no drain_on_shutdown' if drain is None else unused}, and its group has no lifecycle hook"
-        yield Suspicion(found, "that no other program drains it")
+        yield about(Suspicion(found, "that no other program drains it"), setting="Client.Drain")
 
 
 @rule("spot-servers", "warning", remedy="Run servers on on-demand instances.")
-def spot_servers(host: HostFacts) -> Iterator[str]:
+def spot_servers(host: HostFacts) -> Iterator[About]:
     """AWS can reclaim all spot instances of one type at once."""
     if host.roles - {"nomad_clients"} and host.cloud.instance(host).get("InstanceLifecycle") == "spot":
-        yield "the server is a spot instance"
+        yield about("the server is a spot instance")
 
 
 @rule("not-replaced", "warning", remedy="Put the hosts into an auto scaling group, and resume its processes.")
-def not_replaced(host: HostFacts) -> Iterator[str]:
+def not_replaced(host: HostFacts) -> Iterator[About]:
     """A host that fails stays missing until somebody notices."""
     if (group := host.cloud.scaling_group(host)) is None:
-        yield "no auto scaling group replaces the host"
+        yield about("no auto scaling group replaces the host")
     elif suspended := [
         one["ProcessName"] for one in group.get("SuspendedProcesses", ()) if one["ProcessName"] in _REPLACING
     ]:
-        yield f"its auto scaling group has suspended {', '.join(sorted(suspended))}"
+        yield about(f"its auto scaling group has suspended {', '.join(sorted(suspended))}", name=suspended)
 
 
 @rule("may-shrink-below-quorum", "warning", scope="cluster", remedy="Set min_size to the number of servers.")
@@ -324,7 +355,7 @@ def may_shrink_below_quorum(cluster: ClusterFacts) -> Found:
         groups = [cluster.cloud.scaling_group(host) for host in servers]
         least = {group["AutoScalingGroupName"]: group["MinSize"] for group in groups if group}
         if len(servers) > 1 and (size := sum(least.values()) + groups.count(None)) <= len(servers) // 2:
-            yield servers, f"min_size is {size} for {len(servers)} servers"
+            yield servers, about(f"min_size is {size} for {len(servers)} servers", agent=agent)
 
 
 @rule(
@@ -333,10 +364,10 @@ def may_shrink_below_quorum(cluster: ClusterFacts) -> Found:
     remedy="Point the launch template at an AMI that exists.",
     proof="EC2 does not know the AMI of the group's launch template.",
 )
-def image_gone(host: HostFacts) -> Iterator[str]:
+def image_gone(host: HostFacts) -> Iterator[About]:
     """The auto scaling group cannot launch a replacement."""
     cloud = host.cloud
     if group := cloud.scaling_group(host):
         image_id = cloud.next_image(group)
         if image_id.startswith("ami-") and not cloud.has_image(image_id):
-            yield f"its auto scaling group launches {image_id}, which is deregistered"
+            yield about(f"its auto scaling group launches {image_id}, which is deregistered")

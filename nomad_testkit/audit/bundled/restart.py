@@ -10,7 +10,7 @@ from functools import partial
 from nomad_testkit.agents.configuration import without_values
 from nomad_testkit.agents.time_spans import seconds as seconds
 from nomad_testkit.audit.facts import AgentFacts, HostFacts, known, per_agent
-from nomad_testkit.audit.rule import NotChecked, Suspicion, Text, unless
+from nomad_testkit.audit.rule import About, NotChecked, Suspicion, about, unless
 from nomad_testkit.audit.rule import rule as any_rule
 
 rule = partial(any_rule, topic="Survives a restart")
@@ -33,18 +33,18 @@ _START_SECONDS = 1.0
     proof="The host has no such process, and the agent's API does not respond.",
 )
 @per_agent
-def agent_not_running(agent: AgentFacts) -> Iterator[str]:
+def agent_not_running(agent: AgentFacts) -> Iterator[About]:
     """An agent that is down has used up the margin for the next failure."""
     if not agent.section("binary") and isinstance(agent.observed, NotChecked):  # one in a container still responds
-        yield f"no process runs `{agent.name} agent`; its unit is {agent.unit.get('ActiveState', 'missing')}"
+        yield about(f"no process runs `{agent.name} agent`; its unit is {agent.unit.get('ActiveState', 'missing')}")
 
 
 @rule("no-unit", "warning", remedy="Run the agent as a systemd service, unless another supervisor restarts it.")
 @per_agent
-def no_unit(agent: AgentFacts) -> Iterator[str]:
+def no_unit(agent: AgentFacts) -> Iterator[About]:
     """Nothing starts an agent again that was started by hand or by user data."""
     if agent.section("binary") and agent.unit.get("MainPID", "0") == "0":
-        yield f"{agent.name} runs outside of a systemd unit of its own"
+        yield about(f"{agent.name} runs outside of a systemd unit of its own")
 
 
 @rule(
@@ -55,16 +55,16 @@ def no_unit(agent: AgentFacts) -> Iterator[str]:
     "loaded, or systemd evaluates its conditions as false.",
 )
 @per_agent
-def unit_not_enabled(agent: AgentFacts) -> Iterator[Text]:
+def unit_not_enabled(agent: AgentFacts) -> Iterator[About]:
     """The agent is gone after a reboot: user data runs only at the first boot."""
     if not (unit := agent.unit):
         return
     state = unit.get("UnitFileState") or "not installed"
     why = "but no unit of the boot wants it" if state == "enabled" else "so it is not enabled at boot"
     starters = "" if state == "masked" else agent.section("boot")  # its links lead nowhere
-    yield from _unless_it_boots(starters, f"{unit['Id']} is {state} (UnitFileState), {why}")
+    yield from _unless_it_boots(starters, f"{unit['Id']} is {state} (UnitFileState), {why}", setting="UnitFileState")
     for other, load in re.findall(r"Id=(\S+)\nLoadState=(not-found|masked|bad-setting)", agent.section("required")):
-        yield f"{unit['Id']} requires {other}, which is {load}"
+        yield about(f"{unit['Id']} requires {other}, which is {load}", unit=other)
     verdicts = agent.section("conditions")
     if verdicts and not re.search(r"(succeeded|failed)\.$", verdicts, re.MULTILINE):
         raise NotChecked("needs systemd 243, which evaluates the conditions of a unit")
@@ -72,17 +72,22 @@ def unit_not_enabled(agent: AgentFacts) -> Iterator[Text]:
     for condition, value, result in re.findall(r"(\w+=\|?!?(.*)) (failed|succeeded)\.$", verdicts, re.MULTILINE):
         if result == "failed" and has_failed:
             doubt = "that it also fails at boot, when the directory is new" if _VOLATILE.match(value) else ""
-            yield unless(doubt, f"systemd would not start {unit['Id']} again: {condition} fails")
+            yield about(
+                unless(doubt, f"systemd would not start {unit['Id']} again: {condition} fails"), setting=condition
+            )
         elif re.fullmatch(r"\w+FirstBoot=(yes|true|1|on)", condition):
-            yield f"systemd would not start {unit['Id']} again: {condition} fails"
+            yield about(f"systemd would not start {unit['Id']} again: {condition} fails", setting=condition)
         elif result == "succeeded" and _VOLATILE.match(value) and "=!" not in condition:
-            yield Suspicion(f"{unit['Id']} has {condition}, which a reboot deletes", "that nothing creates it at boot")
+            yield about(
+                Suspicion(f"{unit['Id']} has {condition}, which a reboot deletes", "that nothing creates it at boot"),
+                setting=condition,
+            )
 
 
-def _unless_it_boots(starters: str, found: str) -> Iterator[Text]:
+def _unless_it_boots(starters: str, found: str, **values: str) -> Iterator[About]:
     """Judge what the script's `at_boot` printed."""
     if starters != "graph":
-        yield unless(starters and f"that {starters.splitlines()[0]} does not start it at boot", found)
+        yield about(unless(starters and f"that {starters.splitlines()[0]} does not start it at boot", found), **values)
 
 
 @rule(
@@ -93,7 +98,7 @@ def _unless_it_boots(starters: str, found: str) -> Iterator[Text]:
     proof="The restart policy of the unit that systemd has loaded.",
 )
 @per_agent
-def no_restart(agent: AgentFacts) -> Iterator[Text]:
+def no_restart(agent: AgentFacts) -> Iterator[About]:
     """An agent that crashes stays down."""
     if not (unit := agent.unit) or unit.get("UpheldBy"):
         return
@@ -103,13 +108,16 @@ def no_restart(agent: AgentFacts) -> Iterator[Text]:
     if unit["Restart"] == "on-failure":
         excepting.append("SuccessExitStatus")
     if unit["Restart"] not in ("always", "on-failure"):
-        yield unless(doubt, f"{unit['Id']} has Restart={unit['Restart']}")
+        yield about(unless(doubt, f"{unit['Id']} has Restart={unit['Restart']}"), setting="Restart")
     elif name := next((name for name in excepting if _CRASHES & {*unit.get(name, "").split()}), None):
-        yield unless(doubt, f"{unit['Id']} has {name}={unit[name]}, which includes crashes")
+        yield about(unless(doubt, f"{unit['Id']} has {name}={unit[name]}, which includes crashes"), setting=name)
     elif unit["Restart"] == "on-failure" and "ignore_errors=yes" in unit.get("ExecStart", ""):
-        yield f"{unit['Id']} has Restart=on-failure, but ExecStart=- ignores every failure"
+        yield about(f"{unit['Id']} has Restart=on-failure, but ExecStart=- ignores every failure", setting="ExecStart")
     elif unit.get("StartLimitBurst") == "1" and (span := unit.get("StartLimitIntervalUSec", "0")) != "0":
-        yield Suspicion(f"{unit['Id']} has StartLimitBurst=1 within {span}", "that a crash falls into this time")
+        yield about(
+            Suspicion(f"{unit['Id']} has StartLimitBurst=1 within {span}", "that a crash falls into this time"),
+            setting="StartLimitBurst",
+        )
 
 
 @rule(
@@ -120,39 +128,39 @@ def no_restart(agent: AgentFacts) -> Iterator[Text]:
     proof="KillMode of the unit that systemd has loaded, on a Nomad client.",
 )
 @per_agent
-def kill_mode(agent: AgentFacts) -> Iterator[str]:
+def kill_mode(agent: AgentFacts) -> Iterator[About]:
     """A restart of a Nomad client kills its executors and log collectors, and with them its tasks."""
     runs_tasks = agent.name == "nomad" and (agent.is_client or agent.host.is_image)
     if runs_tasks and (mode := agent.unit.get("KillMode")) in ("control-group", "mixed"):
-        yield f"{agent.unit['Id']} has KillMode={mode}"
+        yield about(f"{agent.unit['Id']} has KillMode={mode}", setting="KillMode")
 
 
 @rule("abrupt-stop", "warning", remedy="Stop the agent with SIGINT or SIGTERM, and give it time.", on_images=True)
 @per_agent
-def abrupt_stop(agent: AgentFacts) -> Iterator[str]:
+def abrupt_stop(agent: AgentFacts) -> Iterator[About]:
     """An agent that is killed can neither hand over its leadership nor leave."""
     if not (unit := agent.unit):
         return
     if unit["KillSignal"] not in ("2", "15") and not agent.section("stop"):
-        yield f"{unit['Id']} has KillSignal={unit['KillSignal']}"
+        yield about(f"{unit['Id']} has KillSignal={unit['KillSignal']}", setting="KillSignal")
     elif kills := re.search(r"kill +(-s +|-)(SIG)?(KILL|9)\b", unit.get("ExecStop", "").partition("\n")[0]):
-        yield f"{unit['Id']} stops with `{kills[0]}` (ExecStop)"
+        yield about(f"{unit['Id']} stops with `{kills[0]}` (ExecStop)", setting="ExecStop")
     elif seconds(unit["TimeoutStopUSec"]) < 2:
-        yield f"{unit['Id']} has TimeoutStopSec={unit['TimeoutStopUSec']}"
+        yield about(f"{unit['Id']} has TimeoutStopSec={unit['TimeoutStopUSec']}", setting="TimeoutStopSec")
 
 
 @rule("bound-to-consul", "warning", remedy="Use Wants= and After= for Consul in Nomad's unit.", on_images=True)
 @per_agent
-def bound_to_consul(agent: AgentFacts) -> Iterator[str]:
+def bound_to_consul(agent: AgentFacts) -> Iterator[About]:
     """Systemd stops Nomad whenever Consul's unit stops, or starts it before Consul, which it then misses."""
     consul = agent.host.agents.get("consul")
     if agent.name != "nomad" or not (unit := agent.unit) or not consul or not (other := consul.unit.get("Id")):
         return
     for kind in ("Requires", "BindsTo", "PartOf"):
         if other in unit.get(kind, "").split():
-            yield f"{unit['Id']} has {kind}={other}"
+            yield about(f"{unit['Id']} has {kind}={other}", agent="consul", setting=kind)
     if other not in f"{unit.get('After', '')} {agent.section('after')}".split():
-        yield f"{unit['Id']} is not ordered after {other} (After)"
+        yield about(f"{unit['Id']} is not ordered after {other} (After)", agent="consul", setting="After")
 
 
 @rule(
@@ -162,7 +170,7 @@ def bound_to_consul(agent: AgentFacts) -> Iterator[str]:
     proof="The agent's own validator rejects files that have changed since the agent started.",
 )
 @per_agent
-def config_invalid(agent: AgentFacts) -> Iterator[Text]:
+def config_invalid(agent: AgentFacts) -> Iterator[About]:
     """The agent runs, but will reject the configuration on disk at its next start."""
     status, _, output = agent.section("validate").partition("\n")
     if status == "0" or agent.section("missing") or (agent.section("binary") and not agent.section("paths")):
@@ -176,7 +184,7 @@ def config_invalid(agent: AgentFacts) -> Iterator[Text]:
     if not is_written and not agent.section("binary").endswith(" (deleted)") and "denied" not in output:
         doubt = "that it fails with its command line; it has started with these files"
     lines = [line.strip() for line in output.splitlines() if line.strip() and not line.startswith("WARNING")]
-    yield unless(doubt, f"{agent.name} rejects its configuration: {without_values(' '.join(lines))[:400]}")
+    yield about(unless(doubt, f"{agent.name} rejects its configuration: {without_values(' '.join(lines))[:400]}"))
 
 
 def _prepared(agent: AgentFacts) -> str:
@@ -212,41 +220,49 @@ def _changed(agent: AgentFacts, slack: float) -> dict[str, bool]:
     "cannot read it.",
 )
 @per_agent
-def file_missing(agent: AgentFacts) -> Iterator[Text]:
+def file_missing(agent: AgentFacts) -> Iterator[About]:
     """The agent does not start without its binary, configuration, certificates, keys and host volumes."""
     for section, state in (("missing", "does not exist"), ("unreadable", "is not readable for the agent's user")):
         for path in dict.fromkeys(agent.section(section).splitlines()):
-            yield unless(_prepared(agent), f"{path} {state}, and {agent.name} needs it")
+            yield about(unless(_prepared(agent), f"{path} {state}, and {agent.name} needs it"), path=path, name=section)
 
 
 @rule("change-pending", "warning", remedy="Restart the agent at a time of your choice, servers first.")
 @per_agent
-def change_pending(agent: AgentFacts) -> Iterator[Text]:
+def change_pending(agent: AgentFacts) -> Iterator[About]:
     """The next restart, perhaps an unplanned one, applies a change that nobody has seen working."""
     if (binary := agent.section("binary")).endswith(" (deleted)") and not agent.section("missing"):
-        yield f"{binary.removesuffix(' (deleted)')} was replaced while {agent.name} runs"
+        yield about(f"{binary.removesuffix(' (deleted)')} was replaced while {agent.name} runs", name="binary")
     if agent.unit.get("NeedDaemonReload") == "yes":
-        yield f"{agent.unit['Id']} has changed on disk (NeedDaemonReload)"
+        yield about(f"{agent.unit['Id']} has changed on disk (NeedDaemonReload)", setting="NeedDaemonReload")
     start = re.search(r"argv\[\]=\S+ (agent [^$]*?) ; ", agent.unit.get("ExecStart", ""))
     runs = binary and agent.unit.get("MainPID") != "0"
     if start and runs and start[1].split() != " ".join(agent.on_disk.arguments).split():
-        yield f"{agent.unit['Id']} has another command line than the running {agent.name} (ExecStart)"
+        yield about(
+            f"{agent.unit['Id']} has another command line than the running {agent.name} (ExecStart)",
+            setting="ExecStart",
+        )
     if not (changed := _changed(agent, _START_SECONDS)) or agent.section("validate").partition("\n")[0] != "0":
         return  # config-invalid reports files that the agent rejects
     loaded = agent.setting("Files", ())
     for file in loaded:
         if file.startswith("/") and file not in agent.on_disk.files and changed.get(posixpath.dirname(file)):
-            yield f"{file} was removed while {agent.name} runs"
+            yield about(f"{file} was removed while {agent.name} runs", path=file, name="removed")
     reported = known(agent.observed)["config" if agent.name == "nomad" else "DebugConfig"]
     for file in (file for file in agent.on_disk.files if file in changed):
         settings = list(agent.on_disk.compared(agent.name, file, reported))
         differing = [one for one in settings if one[2] is not None and one[1].lower() != one[2].lower()]
         for name, value, running in differing:
-            yield f"{file} has {name} = {value}, and {agent.name} runs with {running or 'none'}"
+            yield about(
+                f"{file} has {name} = {value}, and {agent.name} runs with {running or 'none'}", path=file, setting=name
+            )
         is_added = changed.get(posixpath.dirname(file)) and loaded and file not in loaded
         is_unknown = any(running is None and not _RELOADED.fullmatch(name) for name, _, running in settings)
         if (changed[file] or is_added) and is_unknown and not differing:
-            yield Suspicion(f"{file} was written after {agent.name} started", "that a setting in it is not in effect")
+            yield about(
+                Suspicion(f"{file} was written after {agent.name} started", "that a setting in it is not in effect"),
+                path=file,
+            )
 
 
 @rule(
@@ -257,24 +273,28 @@ def change_pending(agent: AgentFacts) -> Iterator[Text]:
     proof="The kernel's mount table has the agent's state on a file system in memory.",
 )
 @per_agent
-def data_not_durable(agent: AgentFacts) -> Iterator[Text]:
+def data_not_durable(agent: AgentFacts) -> Iterator[About]:
     """A reboot loses the Raft state of a server, and the identity and tasks of a client."""
     for path in agent.section("paths").splitlines():
         if _VOLATILE.match(path) and not path.startswith("/run/credentials/"):  # systemd fills that at each start
             found = f"{agent.name}'s configuration {path} is in a temporary directory"
-            yield Suspicion(found, "that nothing writes it at boot")
+            yield about(Suspicion(found, "that nothing writes it at boot"), path=path)
     if not (lines := agent.section("data").splitlines())[1:]:
         return
     (target, kind, source, *_), where = [*lines[1].split(), "", "", ""], f"{agent.name}'s data directory {lines[0]}"
     # The volumes of an embedded EC2 are kept in memory, and mounted by it.
     is_volume = agent.host.is_embedded and source.startswith("vol-")
     if kind in ("tmpfs", "ramfs") and not is_volume and target != "/":
-        yield f"{where} is on {kind}"
+        yield about(f"{where} is on {kind}", setting="DataDir", name="memory")
     elif _VOLATILE.match(lines[0]):
-        yield Suspicion(f"{where} is in a temporary directory ({kind})", "that the host cleans it")
+        yield about(
+            Suspicion(f"{where} is in a temporary directory ({kind})", "that the host cleans it"),
+            setting="DataDir",
+            name="temporary",
+        )
     elif "at-boot" not in lines and not (is_volume and target.startswith("/volumes/")):
         found = f"{where} is on {target}, which neither /etc/fstab nor an enabled unit mounts"
-        yield Suspicion(found, "that no script mounts it at boot")
+        yield about(Suspicion(found, "that no script mounts it at boot"), setting="DataDir", name="mount")
 
 
 @rule(
@@ -284,10 +304,10 @@ def data_not_durable(agent: AgentFacts) -> Iterator[Text]:
     proof="The agent reports DevMode.",
 )
 @per_agent
-def dev_mode(agent: AgentFacts) -> Iterator[str]:
+def dev_mode(agent: AgentFacts) -> Iterator[About]:
     """An agent in development mode keeps its state in memory."""
     if agent.required_setting("DevMode"):
-        yield f"{agent.name} runs with -dev"
+        yield about(f"{agent.name} runs with -dev", setting="DevMode")
 
 
 @rule(
@@ -296,8 +316,10 @@ def dev_mode(agent: AgentFacts) -> Iterator[str]:
     remedy="Run `systemctl enable docker` in the image.",
     proof="systemd's graph has no path from the default target to the running docker.service.",
 )
-def docker_not_enabled(host: HostFacts) -> Iterator[Text]:
+def docker_not_enabled(host: HostFacts) -> Iterator[About]:
     """After a reboot the client has no docker driver."""
     if "nomad_clients" in host.roles and host.section("docker") == "active":
         state = host.unit_files().get("docker.service", "not installed")
-        yield from _unless_it_boots(host.section("docker.boot"), f"docker.service runs, but is {state}")
+        yield from _unless_it_boots(
+            host.section("docker.boot"), f"docker.service runs, but is {state}", unit="docker.service"
+        )

@@ -12,7 +12,7 @@ from nomad_testkit.audit.connections import JOBS, Connection, connections
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, Found, HostFacts, at, each, known, per_client
 from nomad_testkit.audit.firewall import blocking_rule
 from nomad_testkit.audit.observe import AWS_NAME, CONSUL_NAME
-from nomad_testkit.audit.rule import Keyed, NotChecked, Suspicion, Text, unless
+from nomad_testkit.audit.rule import About, Keyed, NotChecked, Suspicion, about, unless
 from nomad_testkit.audit.rule import rule as any_rule
 from nomad_testkit.cluster.container_units import excuse
 from nomad_testkit.downloads.agents.versions import upgrade_steps
@@ -42,21 +42,23 @@ def _failed(host: HostFacts) -> list[str]:
     on_images=True,
     proof="systemd reports the runtime as failed, and Nomad has loaded its driver.",
 )
-def runtime_failed(host: HostFacts) -> Iterator[Text]:
+def runtime_failed(host: HostFacts) -> Iterator[About]:
     """The client is ready, but runs no container."""
     if ("nomad_clients" in host.roles or host.is_image) and (units := list(filter(_RUNTIME.fullmatch, _failed(host)))):
         drivers = " ".join(at(host.observed_node, "Drivers", {}))
         is_used = any(unit.partition(".")[0] in drivers for unit in units)
-        yield unless("" if is_used else "that a driver of Nomad needs it", f"failed: {', '.join(units)}")
+        yield about(
+            unless("" if is_used else "that a driver of Nomad needs it", f"failed: {', '.join(units)}"), unit=units
+        )
 
 
 @rule("unit-failed", "warning", remedy="Read its journal; correct the unit, or remove it.", on_images=True)
-def unit_failed(host: HostFacts) -> Iterator[str]:
+def unit_failed(host: HostFacts) -> Iterator[About]:
     """A service that the image or the user data has set up does not run."""
     agents = {agent.installed.unit for agent in host.agents.values()}
     for unit in _failed(host):
         if unit not in agents and not (_RUNTIME.fullmatch(unit) and ("nomad_clients" in host.roles or host.is_image)):
-            yield f"{unit} has failed"
+            yield about(f"{unit} has failed", unit=unit)
 
 
 @rule(
@@ -66,16 +68,19 @@ def unit_failed(host: HostFacts) -> Iterator[str]:
     proof="Nomad's own fingerprint of the driver.",
 )
 @per_client
-def driver_unhealthy(agent: AgentFacts) -> Iterator[Text]:
+def driver_unhealthy(agent: AgentFacts) -> Iterator[About]:
     """Jobs that need the driver are not placed on this client."""
     drivers = at(agent.host.node, "Drivers", {})
     for name, state in drivers.items():
         if state.get("Detected") and not state.get("Healthy"):
-            yield f"the driver {name} is unhealthy: {state.get('HealthDescription')}"
+            yield about(f"the driver {name} is unhealthy: {state.get('HealthDescription')}", name=name)
         elif "as root" in (reason := state.get("HealthDescription") or ""):
-            yield Suspicion(f"nomad does not run as root, and has no driver {name}: {reason}", "that a job needs it")
+            yield about(
+                Suspicion(f"nomad does not run as root, and has no driver {name}: {reason}", "that a job needs it"),
+                name=name,
+            )
     if not any(state.get("Detected") for state in drivers.values()):
-        yield "no task driver is detected"
+        yield about("no task driver is detected")
 
 
 @rule(
@@ -84,7 +89,7 @@ def driver_unhealthy(agent: AgentFacts) -> Iterator[Text]:
     remedy="Install the CNI reference plugins in cni_path; for Connect, set Consul's ports.grpc.",
 )
 @per_client
-def cni_missing(agent: AgentFacts) -> Iterator[Text]:
+def cni_missing(agent: AgentFacts) -> Iterator[About]:
     """No job with a bridge network or a service mesh can run. It applies to clients with containers or a cni_path.
 
     Where Consul's files enable Connect, its sidecars also need Consul's gRPC port.
@@ -93,7 +98,11 @@ def cni_missing(agent: AgentFacts) -> Iterator[Text]:
     # Consul reports Connect as enabled by default, so only its files show that somebody wants it.
     wants_mesh = consul and dict(consul.on_disk.values).get("connect.enabled") == "true"
     if consul and wants_mesh and not (consul.setting("GRPCAddrs", ()) or consul.setting("GRPCTLSAddrs", ())):
-        yield Suspicion("consul enables connect, but has no gRPC port (ports.grpc)", "that a job has a sidecar")
+        yield about(
+            Suspicion("consul enables connect, but has no gRPC port (ports.grpc)", "that a job has a sidecar"),
+            agent="consul",
+            setting="GRPCPort",
+        )
     path, node = agent.setting("Client.CNIPath", ""), agent.host.node
     if path in _DEFAULT_CNI_PATHS and not {"docker", "podman"} & set(healthy_drivers(node)):
         return
@@ -101,7 +110,7 @@ def cni_missing(agent: AgentFacts) -> Iterator[Text]:
         raise NotChecked("needs Nomad 1.5, which reports its CNI plugins")
     wanted = ("bridge", "firewall", "host-local", "loopback", "portmap")
     if missing := [name for name in wanted if f"plugins.cni.version.{name}" not in at(node, "Attributes", {})]:
-        yield f"cni_path {path} has no {', '.join(missing)} (plugins.cni.version.{missing[0]})"
+        yield about(f"cni_path {path} has no {', '.join(missing)} (plugins.cni.version.{missing[0]})", name=missing)
 
 
 @rule("clients-differ", "warning", scope="cluster", remedy="Replace the odd clients, so that a group has one image.")
@@ -126,7 +135,7 @@ def clients_differ(cluster: ClusterFacts) -> Found:
                 by_value.setdefault(traits[host][name] or "none", []).append(host)
             usual, *odd = sorted(by_value, key=lambda value: (-len(by_value[value]), -len(value)))
             for value in odd:
-                yield by_value[value], f"{name}: {value}, where others of the group have {usual}"
+                yield by_value[value], about(f"{name}: {value}, where others of the group have {usual}", name=name)
     if missed:
         raise missed
 
@@ -148,10 +157,10 @@ def _traits(host: HostFacts) -> dict[str, str]:
 
 @rule("client-ineligible", "warning", remedy="Run `nomad node eligibility -enable`, or terminate the host.")
 @per_client
-def client_ineligible(agent: AgentFacts) -> Iterator[str]:
+def client_ineligible(agent: AgentFacts) -> Iterator[About]:
     """The client counts as capacity, but gets no allocation."""
     if agent.host.node.get("SchedulingEligibility") == "ineligible":
-        yield "the node is draining" if agent.host.node.get("Drain") else "the node is ineligible"
+        yield about("the node is draining" if agent.host.node.get("Drain") else "the node is ineligible")
 
 
 @rule(
@@ -160,7 +169,7 @@ def client_ineligible(agent: AgentFacts) -> Iterator[str]:
     remedy="Correct cpu_total_compute, memory_total_mb or the block reserved; reserve the dynamic ports in the kernel.",
 )
 @per_client
-def resources_implausible(agent: AgentFacts) -> Iterator[str]:
+def resources_implausible(agent: AgentFacts) -> Iterator[About]:
     """A client that offers too little stays idle, one that offers too much is overloaded.
 
     A task cannot listen on a port that the kernel has given to an outgoing connection.
@@ -173,21 +182,26 @@ def resources_implausible(agent: AgentFacts) -> Iterator[str]:
         "MiB": at(node, "ReservedResources.Memory.MemoryMB", 0),
     }
     for unit in (unit for unit in offered if reserved[unit] > 0.8 * offered[unit]):
-        yield f"{reserved[unit]} of {offered[unit]} {unit} are reserved"
+        yield about(f"{reserved[unit]} of {offered[unit]} {unit} are reserved", name=f"reserved {unit}")
     # On an embedded EC2 the speed that Nomad detects is the machine's.
     is_odd = cores and not _MHZ[0] <= offered["MHz"] / cores <= _MHZ[1]
     if is_odd and (agent.required_setting("Client.CpuCompute") or not host.is_embedded):
-        yield f"cpu.totalcompute is {offered['MHz']} MHz for {cores} cores"
+        yield about(f"cpu.totalcompute is {offered['MHz']} MHz for {cores} cores", setting="Client.CpuCompute")
     memory = int(host.section("memory").split()[0]) // 1024 if agent.required_setting("Client.MemoryMB") else 0
     if memory and not 0.5 <= offered["MiB"] / memory <= 1.1:
-        yield f"the node offers {offered['MiB']} MiB of memory, and the host has {memory} MiB"
+        yield about(
+            f"the node offers {offered['MiB']} MiB of memory, and the host has {memory} MiB", setting="Client.MemoryMB"
+        )
     first, last = agent.setting("Client.MinDynamicPort", 0), agent.setting("Client.MaxDynamicPort", 0)
     if ephemeral := re.match(r"(\d+)\s+(\d+)\s*(.*)", host.section("ephemeral")):
         shared = set(range(max(first, int(ephemeral[1])), min(last, int(ephemeral[2])) + 1))
         for low, high in re.findall(r"(\d+)(?:-(\d+))?", ephemeral[3]):
             shared -= set(range(int(low), int(high or low) + 1))
         if shared:
-            yield f"ip_local_port_range {ephemeral[1]}-{ephemeral[2]} overlaps the dynamic ports {first}-{last}"
+            yield about(
+                f"ip_local_port_range {ephemeral[1]}-{ephemeral[2]} overlaps the dynamic ports {first}-{last}",
+                setting="ip_local_port_range",
+            )
 
 
 @rule(
@@ -197,7 +211,7 @@ def resources_implausible(agent: AgentFacts) -> Iterator[str]:
     proof="Every host network in Nomad's fingerprint has a loopback or link-local address.",
 )
 @per_client
-def job_address_local(agent: AgentFacts) -> Iterator[Text]:
+def job_address_local(agent: AgentFacts) -> Iterator[About]:
     """Services are registered with an address that no other host can reach."""
     node = agent.host.node
     offered = [one for network in at(node, "NodeResources.NodeNetworks", ()) for one in at(network, "Addresses", ())]
@@ -208,9 +222,9 @@ def job_address_local(agent: AgentFacts) -> Iterator[Text]:
         address, device = network["IP"], network.get("Device", "")
         found = f"the ports of jobs are bound to {address} on {device}"
         if _is_local(address):
-            yield found
+            yield about(found, name="local")
         elif re.match(r"docker|nomad|br-|cni|podman", device) and address not in agent.host.host.addresses:
-            yield Suspicion(found, "that other hosts have no route to it")
+            yield about(Suspicion(found, "that other hosts have no route to it"), name="bridge")
 
 
 def _is_local(text: str) -> bool:
@@ -276,7 +290,7 @@ def _closed(cluster: ClusterFacts, *, of_jobs: bool) -> Found:
             doubt = doubt or "that the cluster uses this address; an agent advertises another"
         if why:
             said = f"{sender.group} cannot reach {receiver.group} on {port.protocol} {port.number} ({port.purpose})"
-            yield [receiver], unless(doubt, f"{said}: {why}")
+            yield [receiver], About(unless(doubt, f"{said}: {why}"), (connection.subject,))
 
     yield from each([one for one in connections(cluster) if (one.port.purpose == JOBS) == of_jobs], judge)
     for agent in (agent for host in cluster.hosts for agent in host.agents.values()):
@@ -314,12 +328,12 @@ def job_ports_closed(cluster: ClusterFacts) -> Found:
     remedy="Forward the names outside of Consul's domain to the VPC's resolver.",
     proof="A lookup by the host's resolver fails.",
 )
-def dns_broken(host: HostFacts) -> Iterator[str]:
+def dns_broken(host: HostFacts) -> Iterator[About]:
     """The host can neither pull images nor find its servers by tag."""
     if not host.cloud.exists:
         raise NotChecked("needs an EC2 API")
     if host.section(f"resolve {(name := AWS_NAME.format(region=host.cloud.region))}") in ("2", "124"):
-        yield f"{name} does not resolve"
+        yield about(f"{name} does not resolve")
 
 
 @rule(
@@ -329,7 +343,7 @@ def dns_broken(host: HostFacts) -> Iterator[str]:
     "setup-systemd-resolved does; with ACLs, give DNS a token.",
     proof="A lookup by the host's resolver fails although a forwarder for the domain is configured.",
 )
-def consul_dns_not_forwarded(host: HostFacts) -> Iterator[Text | Keyed]:
+def consul_dns_not_forwarded(host: HostFacts) -> Iterator[About]:
     """Tasks cannot find services by their names in Consul."""
     if (consul := host.agents.get("consul")) is None:
         return
@@ -345,11 +359,15 @@ def consul_dns_not_forwarded(host: HostFacts) -> Iterator[Text | Keyed]:
             found += ": the ACLs hide all services from a request without a token"
         if why := _why_not_forwarded(host, forwarder[1], name, domain):
             # Acceptances hold the text without the reason.
-            yield Keyed(str(unless(doubt, found)), unless(doubt, f"{found}; {why}"))
+            yield about(Keyed(str(unless(doubt, found)), unless(doubt, f"{found}; {why}")), agent="consul")
         else:
-            yield unless(doubt, found)
+            yield about(unless(doubt, found), agent="consul")
     elif "nomad_clients" in host.roles:
-        yield Suspicion(f"{name} does not resolve", "that tasks use such names; no forwarder is configured")
+        yield about(
+            Suspicion(f"{name} does not resolve", "that tasks use such names; no forwarder is configured"),
+            agent="consul",
+            name="no forwarder",
+        )
 
 
 def _why_not_forwarded(host: HostFacts, source: str, name: str, domain: str) -> str:
@@ -382,7 +400,10 @@ def version_skew(cluster: ClusterFacts) -> Found:
         versions = [".".join(map(str, version)) for version in (own, oldest)]
         is_behind = len(upgrade_steps(agent.name, versions[0], versions[1])) > 1
         if own[:2] > oldest[:2] or (agent.is_server and own != oldest) or is_behind:
-            yield [agent.host], f"{agent.name} is v{versions[0]}, and the oldest server v{versions[1]}"
+            yield (
+                [agent.host],
+                about(f"{agent.name} is v{versions[0]}, and the oldest server v{versions[1]}", agent=agent.name),
+            )
 
     return each(
         [agent for host in cluster.hosts for agent in host.agents.values() if agent.name in cluster.agents], judge

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from nomad_testkit.audit import Finding, rules
 from nomad_testkit.audit.result import Entry
-from nomad_testkit.baseline.record import AT_TIMES, Value
+from nomad_testkit.baseline.record import AT_TIMES, FindingValues, Value
 from nomad_testkit.baseline.wording import general
 from nomad_testkit.results.result import FINDING, Outcome, Result
 
@@ -15,7 +15,6 @@ _NUMBER = re.compile(r"(?<![\w./-])\d+(?![\w-]|\.\w)")
 _VARYING = re.compile(r"(?<![\w.-])(v?\d[\d.:+-]*[a-z]{0,3}|i-[0-9a-f]+|[a-z_]+-\d+)(?![\w-]|\.\w)")
 """A number, version, date or duration, or the name of a host."""
 _OF_PORTS = re.compile(r"\b(ports?|tcp|udp)\b")
-_FILLERS = {"and", "is", "are", "has", "have", "#", "..."}
 
 
 def stored(finding: Finding | Entry) -> str:
@@ -32,6 +31,13 @@ def key_of(rule: str, found: str) -> str:
     text = general(found)
     has_ports = _OF_PORTS.search(text)
     return f"{rule}: " + _VARYING.sub(lambda word: word[0] if has_ports and word[0].isdigit() else "#", text)
+
+
+def values_of(finding: Finding | Entry) -> FindingValues:
+    """Return what a finding is compared by, without what belongs to one deployment."""
+    severity = finding.severity if isinstance(finding, Finding) else finding.status
+    subjects = (one.with_names(lambda name: _VARYING.sub("#", general(name))) for one in finding.subjects)
+    return FindingValues(severity, frozenset(subjects))
 
 
 def rule_of(key: str) -> str:
@@ -67,7 +73,10 @@ def finding_result(entry: Entry, outcome: Outcome) -> Result:
     ((key, measure),) = facts_of([(entry.rule, stored(entry))]).items()
     items = (finding_item(key, measure),)
     old = () if entry.key else (finding_value(key),)
-    return Result(FINDING, entry.rule, outcome, str(entry), entry.remedy, items, hosts=entry.hosts, sentences=old)
+    about = values_of(entry).described_subjects()
+    return Result(
+        FINDING, entry.rule, outcome, str(entry), entry.remedy, items, hosts=entry.hosts, sentences=old, about=about
+    )
 
 
 def not_checked(rule: str) -> dict[str, Value]:
@@ -83,32 +92,6 @@ def facts_of(findings: Iterable[tuple[str, str]]) -> dict[str, Value]:
         number = _NUMBER.search(general(found)) if rule in measured else None
         facts[key_of(rule, found)] = int(number[0]) if number else True
     return facts
-
-
-def known_as(key: str, facts: Mapping[str, Value]) -> str | None:
-    """Return the key of the finding that covers another, which may list fewer things; None if it is new."""
-    if key in facts:
-        return key
-    rule = rule_of(key)
-    if unchecked := not_checked(rule).keys() & facts.keys():
-        return unchecked.pop()
-    earlier = [other for other in facts if rule_of(other) == rule]
-    if earlier and _words(key) <= set().union(*map(_words, earlier)):
-        return max(earlier, key=lambda other: len(_words(other) & _words(key)))
-    return None
-
-
-def is_new(rule: str, found: str, facts: Mapping[str, Value]) -> bool:
-    """Return whether a finding is not among some, or is clearly worse."""
-    ((key, value),) = facts_of([(rule, found)]).items()
-    known = known_as(key, facts)
-    return known is None or is_clearly_worse(key, facts[known], value)
-
-
-def _words(key: str) -> set[str]:
-    # The name of a resource follows its id, and Terraform may generate it for each deployment.
-    text = re.sub(r"<id> \([^()]*\)|<\w+>", "", general(key))
-    return set(re.findall(r"[\w./@-]*\w", text)) - _FILLERS
 
 
 def is_clearly_worse(key: str, old: Value, new: Value) -> bool:

@@ -139,6 +139,16 @@ def _items(change: str, changes: Mapping[str, Ports]) -> Iterator[str]:
         yield from (f"{change} {text}{group}" for text in (ports - _UNUSABLE).ranges())
 
 
+def closes(items: Iterable[str], protocol: str, port: int) -> bool:
+    """Return whether the items of a loss have a port among those that are no longer allowed.
+
+    >>> [closes(["is gone, was udp 8301-8302 (servers)"], protocol, 8301) for protocol in ("udp", "tcp")]
+    [True, False]
+    """
+    closed = Ports.parse(item.removeprefix("is gone, was ").partition(" (")[0] for item in items)
+    return not (Ports.parse([f"{protocol} {port}"]) - closed).texts()
+
+
 def _peers(old: Facts, new: Facts) -> Iterator[str]:
     peers = sorted({*old, *new} - {_NEIGHBOURS})
     blocks = [block for block in map(_block, peers) if block]

@@ -16,9 +16,10 @@ from nomad_testkit.audit import Finding, Report, audit
 from nomad_testkit.audit.result import apply_waivers
 from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.baseline.difference import lines, require_no_loss
+from nomad_testkit.baseline.known_findings import Findings, Newcomers
 from nomad_testkit.baseline.observer import LOSS_SECONDS, Observer
 from nomad_testkit.baseline.record import Record
-from nomad_testkit.baseline.sources.findings import facts_of, finding_result, is_new, stored
+from nomad_testkit.baseline.sources.findings import finding_result, values_of
 from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.checks import Answer, Check, ClusterView, NodeGone, NoFailedMembers, Verdict, ask_every
 from nomad_testkit.checks.probe_tasks import drivers_of
@@ -207,8 +208,8 @@ def new_findings(before: Iterable[Finding], after: Iterable[Finding]) -> list[Fi
     >>> [len(new_findings([old], [one])) for one in (old, new)]
     [0, 1]
     """
-    known = facts_of((one.rule, stored(one)) for one in before)
-    return [one for one in after if is_new(one.rule, stored(one), known)]
+    known = Findings.of(before)
+    return [one for one in after if not known.has(one)]
 
 
 @dataclass(frozen=True)
@@ -336,6 +337,9 @@ class Baseline:
         found = [one for one in audit(self.cluster).findings if one.rule not in self.report.not_checked]
         groups = {host.name: host.instance.group for host in self.cluster.hosts}
         new = [one for one in new_findings(self.report.findings, found) if not accepted.covers_finding(one)]
+        if self.record:
+            newcomers = Newcomers.since(self.record, groups.values())
+            new = [one for one in new if not newcomers.bring(values_of(one))]
         result = apply_waivers(Report(tuple(new)), waivers, groups)
         entries = [entry for entry in result.entries() if entry.fails(strict=True)]
         losses = [

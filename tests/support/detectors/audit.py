@@ -38,7 +38,7 @@ def judged(expected: str, name: str, edited: Edited) -> Case:
     report = edited.judged_by(name.partition(":")[0])
     found = [verdict_of(one) for one in report.findings] or [UNCHECKED if report.not_checked else SOUND]
     assert found == [expected], f"{name}: {report}"
-    assert all(one.hosts for one in report.findings), f"{name}: {report}"
+    assert all(one.hosts and one.subjects for one in report.findings), f"{name}: {report}"
     return name, _stored(report)
 
 

@@ -9,6 +9,7 @@ from earlier_releases import ARCHIVE
 
 from nomad_testkit.audit import Report, rules
 from nomad_testkit.audit.judge import judge
+from nomad_testkit.baseline.known_findings import Findings
 from nomad_testkit.redaction import hide_known
 from nomad_testkit.results.accepted_file import read_accepted
 
@@ -47,6 +48,16 @@ def test_only_the_rules_of_release_0_8_store_their_sentences() -> None:
     released = {one.subject for one in read_accepted(ARCHIVE / "0.8/failures.toml")}
     with_sentences = {one.rule for name in NAMES for one in report_of(name).findings if not one.key}
     assert with_sentences <= released, "a new rule yields `Keyed`"
+
+
+@pytest.mark.parametrize("recording", NAMES)
+def test_each_finding_says_what_it_is_about(recording: str) -> None:
+    findings = report_of(recording).findings
+    assert [one.rule for one in findings if not one.subjects] == [], "a bundled rule yields `about`"
+    known = Findings.of(findings)
+    for one in findings:
+        others = Findings.of(other for other in findings if other.hosts == one.hosts and other is not one)
+        assert (known.has(one), others.has(one)) == (True, False), f"its subject does not tell it apart: {one}"
 
 
 @pytest.mark.parametrize("recording", NAMES)

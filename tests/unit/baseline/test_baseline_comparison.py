@@ -109,14 +109,14 @@ def test_a_change_is_judged_by_its_kind(section: Any, key: Any, old: Any, new: A
 def test_a_night_and_a_rollout_agree_on_new_findings(rule: Any, old: Any, new: Any, is_new: Any) -> None:
     before, after = (record({"findings": facts_of([(rule, text)])}) for text in (old, new))
     assert bool(compare(before, after).losses) == is_new
-    assert has_finding(before, rule, new) != is_new
+    assert has_finding(before, Finding(rule, "warning", (), new, "")) != is_new
     assert len(new_findings(*([Finding(rule, "warning", (), text, "")] for text in (old, new)))) == is_new
 
 
 def test_a_rule_that_could_not_look_has_no_new_finding_but_hides_no_warning() -> None:
     before = record({"findings": not_checked("imdsv1")})
     assert outcome(before, record({"findings": facts_of([("imdsv1", "HttpTokens is optional")])})) == SAME
-    assert not has_finding(before, "imdsv1", "HttpTokens is optional")
+    assert not has_finding(before, Finding("imdsv1", "warning", (), "HttpTokens is optional", ""))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from configurations import write
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.partners import partners_of
-from nomad_testkit.baseline.record import CONFIGURATION, FINDINGS, Group, Identity, Record
+from nomad_testkit.baseline.record import CONFIGURATION, Group, Identity, Record
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.hosts.identities import earlier_addresses
 from nomad_testkit.results.acceptances import Accepted, accepting
@@ -77,24 +77,9 @@ def test_an_acceptance_follows_its_group(group, is_covered):
     assert bool(accepting(now, [Accepted(then.id, then.values, "Known.")], date.min)) == is_covered
 
 
-def cluster(findings=(), **sections):
+def cluster(**sections):
     sections = {"config nomad": {"Version": "1.11.2"}, **{key.replace("_", " "): one for key, one in sections.items()}}
-    return Record({"servers": Group({FINDINGS: dict.fromkeys(findings, True), **sections})})
-
-
-@pytest.mark.parametrize(
-    ("finding", "has_new_agent", "is_loss"),
-    [
-        ("tls-disabled: consul's RPC does not use TLS", True, False),
-        ("tls-disabled: consul's RPC does not use TLS", False, True),
-        ("tls-disabled: nomad's RPC does not use TLS", True, True),
-        ("imdsv1: HttpTokens is optional", True, True),
-        ("kill-mode: consul.service", True, True),
-    ],
-)
-def test_a_warning_that_comes_with_a_new_agent_stays_a_warning(finding, has_new_agent, is_loss):
-    new = cluster([finding], **({"config_consul": {"Version": "1.22.0"}} if has_new_agent else {}))
-    assert bool(compare(cluster(), new).losses) == is_loss
+    return Record({"servers": Group(sections)})
 
 
 @pytest.mark.parametrize(("version", "is_loss"), [("1.11.3", False), ("1.11.2", True)])
