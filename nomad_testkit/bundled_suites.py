@@ -47,6 +47,7 @@ COMPARE = Module("test_compare", "recording how the new cluster behaves")
 AUDIT = Module("test_audit", "auditing its hosts and agents")
 BOOT = Module("test_boot", "booting the AMI's own kernel", disruption=1)
 BASICS = Module("test_basics", "using each basic function, and restarting the agents", disruption=2)
+REBOOT = Module("test_reboot", "rebooting its hosts", disruption=3)
 _CLUSTER = Module("test_cluster", "checking its quorum, and running jobs")
 _TERRAFORM = Module("test_terraform")
 
@@ -106,7 +107,7 @@ SUITES = (
     Suite(
         "reboot",
         "a cluster whose hosts must survive a reboot; the bundled tests run only if -m mentions this marker",
-        (Module("test_reboot", "rebooting its hosts", disruption=3),),
+        (REBOOT,),
         is_on_request=True,
         may_be_left=True,
     ),

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import logging
-import textwrap
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from nomad_testkit.deployment.progress import LiveProgress
 from nomad_testkit.redaction import redact
+from nomad_testkit.report.clauses import bounded
 
 _WAITS = "nomad_testkit.wait"
 _LOGGERS = (
@@ -22,7 +22,6 @@ _LOGGERS = (
 )
 SILENT_SECONDS = 18.0
 """A wait is shown only after so long without another line; a deployment shows its own more often."""
-_WAIT_LENGTH = 200
 
 
 class _Shown(logging.Handler):
@@ -40,7 +39,7 @@ class _Shown(logging.Handler):
             self._progress(text)
         # Other threads watch hosts or send traffic; their waits do not hold up the caller.
         elif record.thread == threading.main_thread().ident and self._progress.silent_seconds >= SILENT_SECONDS:
-            self._progress(textwrap.shorten(text, _WAIT_LENGTH, placeholder=" ..."))
+            self._progress(bounded(" ".join(text.split())))
 
     def close(self) -> None:
         self.acquire()  # another thread must not suspend capturing while pytest does

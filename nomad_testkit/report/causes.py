@@ -10,11 +10,12 @@ from dataclasses import dataclass, replace
 from nomad_testkit.cluster.check import brief
 from nomad_testkit.errors import first_sentence, stable
 from nomad_testkit.redaction import redact
+from nomad_testkit.report.clauses import bounded, clause_lines
 from nomad_testkit.report.model import ClusterRecord, RunReport, TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.report.words import evidence_line, short
 from nomad_testkit.results.reasons import Reason, by_cause, jobs_in, shared_reason
-from nomad_testkit.results.result import FAILED, STEP, TEST, Result
+from nomad_testkit.results.result import ERROR, FAILED, STEP, TEST, Result
 from nomad_testkit.results.values import value_of
 
 _MEASURED = re.compile(r"\b\d+(?:\.\d+)? (?:s|tries)\b")
@@ -164,7 +165,7 @@ def last_lines(report: RunReport) -> list[str]:
     found = causes(report)
     lines = []
     for number, cause in enumerate(found[:_MOST_CAUSES], 1):
-        lines.append(f"{number}. {shortened(cause.sentence)}")
+        lines += clause_lines(f"{number}. {quoted_briefly(cause, cause.sentence)}")
         if cause.tests:
             lines.append(_where_and_remedy(cause))
     if len(found) > _MOST_CAUSES:
@@ -179,11 +180,16 @@ def _where_and_remedy(cause: Failure) -> str:
     remedies = [f"remedy: {remedy}" for remedy in cause.remedies]
     # A note of several lines is an excerpt of a log, which the test's own section shows.
     remedies += [note for note in first.notes if "\n" not in note]
-    return shortened(f"   in {short(first.nodeid)}{more}{''.join(f'; {one}' for one in remedies)}")
+    return bounded(f"   in {short(first.nodeid)}{more}{''.join(f'; {one}' for one in remedies)}")
+
+
+def quoted_briefly(cause: Failure, sentence: str) -> str:
+    """Shorten the message of an error that is not ours, such as an assertion."""
+    return shortened(sentence) if any(one.kind == ERROR for one in cause.results) else sentence
 
 
 def shortened(line: str, width: int = _WIDTH) -> str:
-    """Shorten a line in the middle, between words: it begins with its subject, and often ends with an agent's error."""
+    """Shorten quoted output in the middle, between words. Never use it for our own sentences."""
     if len(line) <= width:
         return line
     half = (width - len(" ... ")) // 2

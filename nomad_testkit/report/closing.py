@@ -53,6 +53,15 @@ class Objection:
     """Whether the command that accepts it accepts another cause too."""
     is_to_confirm: bool = False
     """Whether it is a removal after which everything still works."""
+    is_alongside: bool = False
+    """For a symptom, whether it is rather a further edit with the same effect."""
+    notes: Sequence[str] = ()
+    """What its error has added, other than a remedy."""
+
+    @property
+    def link(self) -> str:
+        """What its line begins with, below its cause."""
+        return "also" if self.is_alongside else "so"
 
     @property
     def is_loss(self) -> bool:
@@ -101,6 +110,10 @@ class Remark:
     """What is shown below it, such as the lines of a diff."""
     is_known: bool = False
     """Whether the version that the night starts from had it too."""
+    is_edit: bool = False
+    """Whether it is a change that the team has made itself, which is never left out."""
+    is_last: bool = False
+    """Whether it ends its list."""
 
     def __str__(self) -> str:
         return of_example(self.example, f"{self.label}: {self.text}")

@@ -39,12 +39,7 @@ def inert(text: str) -> str:
 
 def heading(text: str) -> str:
     """Return a heading in Markdown."""
-    return f"## {_cell(text)}\n\n"
-
-
-def verbatim(lines: Sequence[str]) -> str:
-    """Return lines as a block of code in Markdown, which no text in them can end."""
-    return "".join(f"    {part}\n" for line in lines for part in line.splitlines()) + "\n" if lines else ""
+    return f"## {prose(text)}\n\n"
 
 
 def summary(counts: Mapping[str, int], failures: Sequence[Failure]) -> str:
@@ -53,7 +48,7 @@ def summary(counts: Mapping[str, int], failures: Sequence[Failure]) -> str:
     lines = [f"### nomad_testkit: {counted}", ""]
     if failures:
         lines += ["| test | cause |", "|---|---|"]
-        lines += [f"| <code>{_cell(failure.nodeid)}</code> | {_cell(failure.cause)} |" for failure in failures]
+        lines += [f"| <code>{prose(failure.nodeid)}</code> | {prose(failure.cause)} |" for failure in failures]
     return "\n".join([*lines, ""])
 
 
@@ -77,13 +72,13 @@ def audit_summary(entries: Sequence[Mapping[str, Any]]) -> str:
     lines = ["", "#### Audit", "", "| status | rule | hosts | found | remedy |", "|---|---|---|---|---|"]
     for entry in sorted(entries, key=urgency):
         cells = (entry["status"], entry["rule"], ", ".join(entry["hosts"]), entry["found"], entry["remedy"])
-        lines.append(f"| {' | '.join(map(_cell, cells))} |")
+        lines.append(f"| {' | '.join(map(prose, cells))} |")
     return "\n".join([*lines, ""])
 
 
 def substitution_summary(lines: Sequence[str]) -> str:
     """Return what was not tested in Markdown."""
-    items = [f"- {_cell(line)}" for line in lines]
+    items = [f"- {prose(line)}" for line in lines]
     return "\n".join(["", f"#### {HEADING.capitalize()}", "", *items, ""]) if lines else ""
 
 
@@ -95,10 +90,10 @@ def _property(text: str) -> str:
     return _data(text).replace(":", "%3A").replace(",", "%2C")
 
 
-def _cell(text: str) -> str:
+def prose(text: str) -> str:
     """Return text as Markdown that shows it as it is.
 
-    >>> print(_cell("2*3 in __init__"))
+    >>> print(prose("2*3 in __init__"))
     2\\*3 in \\_\\_init\\_\\_
     """
     return re.sub(r"([\\`*_\[\]<>|~$&])", r"\\\1", " ".join(text.split()))

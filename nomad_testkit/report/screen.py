@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from os.path import commonprefix
 
 from nomad_testkit.files.scratch import with_users_paths
-from nomad_testkit.report.causes import shortened
+from nomad_testkit.report.causes import quoted_briefly, shortened
+from nomad_testkit.report.clauses import bounded, clause_lines
 from nomad_testkit.report.closing import Closing, Culprit, Objection, Remark, listed, of_example
 from nomad_testkit.report.github import inert
 from nomad_testkit.words import limited
@@ -14,10 +16,10 @@ from nomad_testkit.words import limited
 _LINES = 15
 _LINES_OF_FAILURES = 10
 """If they need more, they share one command to accept."""
-_MOST_FAILURES, _MOST_CHANGED_LINES, _MOST_PARTS, _MOST_IDS = 20, 4, 3, 2
+MOST_FAILURES, _MOST_CHANGED_LINES, _MOST_PARTS, _MOST_SYMPTOMS, _MOST_IDS = 20, 4, 3, 5, 2
 _WIDTH, _WIDTH_OF_TOPICS = 180, 100
 LONGEST = 240
-"""A failure or a change fits into two rows of 120 characters."""
+"""A line of a diff fits into two rows of 120 characters."""
 _MOST_CHANGES, _MOST_LINES_OF_A_CHANGE, _LINES_OF_CHANGES = 20, 8, 60
 _CONTEXT = 40
 """The characters on each side of an edit within a long line."""
@@ -27,12 +29,12 @@ _MOST_REMEDIES = 8
 
 def screen_lines(closing: Closing) -> list[str]:
     """Return about 15 lines; only failures, errors and changes take more."""
-    lines = [shortened(closing.verdict)]
+    lines = [bounded(closing.verdict)]
     if closing.versions:
         lines.append(f"tested: {closing.versions}")
     lines += [f"   {line}" for line in closing.error]
     lines += failure_lines([one for one in closing.failures if not one.is_the_reason])
-    lines += [shortened(line) for line in closing.further]
+    lines += [part for line in closing.further for part in clause_lines(line)]
     files = [f"{name}: {file}" for name, file in closing.files.items()]
     sections = {
         "accepted": closing.accepted,
@@ -48,8 +50,12 @@ def screen_lines(closing: Closing) -> list[str]:
             lines += _change_lines(closing.changed)
         if label == "warning":
             lines += audit
-    printable = ("".join(char if char.isprintable() else " " for char in line) for line in (*lines, *known, *files))
-    return [inert(with_users_paths(line)) for line in printable]
+    return [as_printed(line) for line in (*lines, *known, *files)]
+
+
+def as_printed(line: str) -> str:
+    """Return a line with the user's paths, and with nothing that a terminal or a runner obeys."""
+    return inert(with_users_paths("".join(char if char.isprintable() else " " for char in line)))
 
 
 def _known_line(caveats: Sequence[Remark]) -> list[str]:
@@ -57,19 +63,30 @@ def _known_line(caveats: Sequence[Remark]) -> list[str]:
     return [f"not tested, as before: {topics} ({len(caveats)} in the report)"] if caveats else []
 
 
-def _change_lines(changes: Sequence[Remark]) -> list[str]:
-    """Show the changes with their lines; once these have taken their room, only count the lines of the others."""
-    shown = changes if len(changes) <= _MOST_CHANGES else changes[: _MOST_CHANGES - 1]
-    lines: list[str] = []
-    for one in shown:
-        room = _MOST_LINES_OF_A_CHANGE if len(lines) < _LINES_OF_CHANGES else 0
+def shown_changes(changes: Sequence[Remark]) -> list[Remark]:
+    """Keep all of the team's edits, and as many other changes as have room. Later ones only count their lines."""
+    edits = sum(one.is_edit for one in changes)
+    room = len(changes) if len(changes) <= _MOST_CHANGES else _MOST_CHANGES - 1 - edits
+    shown, lines = [], 0
+    for one in changes:
+        if not one.is_edit and (room := room - 1) < 0:
+            continue
+        most = _MOST_LINES_OF_A_CHANGE if lines < _LINES_OF_CHANGES else 0
         below = [_where_it_differs(line, one.lines) for line in one.lines]
-        if len(below) > room + 1:
-            below = limited(below, room, " lines, which the report has")
-        lines += [shortened(line, LONGEST) for line in (str(one), *(f"   {line}" for line in below))]
+        if len(below) > most + 1:
+            below = limited(below, most, " lines, which the report has")
+        below = [shortened(line, LONGEST) if line.lstrip()[:2] in ("- ", "+ ") else line for line in below]
+        shown.append(replace(one, lines=tuple(below)))
+        lines += 1 + len(below)
+    return shown
+
+
+def _change_lines(changes: Sequence[Remark]) -> list[str]:
+    shown = shown_changes(changes)
+    lines = [line for one in shown if not one.is_last for line in (str(one), *(f"   {line}" for line in one.lines))]
     if rest := len(changes) - len(shown):
         lines.append(f"changed: {rest} more, which the report has")
-    return lines
+    return [*map(bounded, lines), *(str(one) for one in shown if one.is_last)]
 
 
 def _where_it_differs(line: str, diff: Sequence[str]) -> str:
@@ -95,12 +112,12 @@ def failure_lines(failures: Sequence[Objection]) -> list[str]:
     lines = list(_failure_lines(failures, is_brief=False))
     if len(lines) <= _LINES_OF_FAILURES or len(failures) == 1:
         return lines
-    first, rest = failures[:_MOST_FAILURES], failures[_MOST_FAILURES:]
+    first, rest = failures[:MOST_FAILURES], failures[MOST_FAILURES:]
     lines = list(_failure_lines(first, is_brief=True))
     if rest:
         topics = ", ".join(dict.fromkeys(of_example(one.example, one.topic) for one in rest))
         count = sum(1 + len(one.symptoms) for one in rest)
-        lines.append(shortened(f"failure: {count} more, which the report has: {topics}"))
+        lines.append(bounded(f"failure: {count} more, which the report has: {topics}"))
     if any(map(_few_ids, first)):
         lines.append("to accept one: nomad-testkit accept ID --reason TEXT, with the ID in its brackets")
     return lines
@@ -109,23 +126,33 @@ def failure_lines(failures: Sequence[Objection]) -> list[str]:
 def _failure_lines(failures: Sequence[Objection], *, is_brief: bool) -> Iterator[str]:
     shown: set[Culprit] = set()
     for one in failures:
-        first, *others = one.cause.parts or [one.cause.sentence]
         ids = _few_ids(one) if is_brief else ""
-        count = f", {one.items} items" if one.items > 1 else ""
-        brackets = f" [{ids}{count}]" if ids else ""
-        yield shortened(f"{one.label}: {first}", LONGEST - len(brackets)) + brackets
-        yield from (shortened(f"   also: {part}", LONGEST) for part in others[:_MOST_PARTS])
-        if rest := others[_MOST_PARTS:]:
-            yield f"   also: {len(rest)} more, which the report has"
-        symptoms = limited([other.cause.sentence for other in one.symptoms], _MOST_PARTS, ", which the report has")
-        yield from (shortened(f"   so: {symptom}", LONGEST) for symptom in symptoms)
-        for culprit in one.culprits:
+        yield from _sentence_lines(one, one.label, ids)
+        for symptom in one.symptoms[:_MOST_SYMPTOMS]:
+            yield from _sentence_lines(symptom, f"   {symptom.link}", _few_ids(symptom))
+        if rest := one.symptoms[_MOST_SYMPTOMS:]:
+            yield f"   so: {len(rest)} more, which the report has"
+        entry = (one, *one.symptoms)
+        for culprit in dict.fromkeys(culprit for part in entry for culprit in part.culprits):
             yield from [f"   culprit: {culprit.name}"] if culprit in shown else _culprit_lines(culprit)
             shown.add(culprit)
-        if one.remedy and len(failures) <= _MOST_REMEDIES:
-            yield shortened(f"   remedy: {one.remedy}")
+        if len(failures) <= _MOST_REMEDIES:
+            yield from (bounded(f"   {note}") for note in one.notes)
+            remedies = dict.fromkeys(part.remedy for part in entry[: 1 + _MOST_SYMPTOMS] if part.remedy)
+            yield from (bounded(f"   remedy: {remedy}") for remedy in remedies)
         if one.accept and not ids:
             yield f"   to accept {one.what_is_accepted}: {one.accept}"
+
+
+def _sentence_lines(failure: Objection, label: str, ids: str) -> list[str]:
+    first, *others = (quoted_briefly(failure.cause, part) for part in failure.cause.parts or [failure.cause.sentence])
+    lines = clause_lines(f"{label}: {first}")
+    if ids:
+        lines[-1] += f" [{ids}, {failure.items} items]" if failure.items > 1 else f" [{ids}]"
+    lines += [line for part in others[:_MOST_PARTS] for line in clause_lines(f"   also: {part}")]
+    if rest := others[_MOST_PARTS:]:
+        lines.append(f"   also: {len(rest)} more, which the report has")
+    return lines
 
 
 def _few_ids(failure: Objection) -> str:
@@ -138,8 +165,8 @@ def _culprit_lines(culprit: Culprit) -> list[str]:
     """A part of a long change would mislead, so only the report has that."""
     changed = culprit.lines[1:]
     if len(changed) > _MOST_CHANGED_LINES:
-        return [f"   culprit: {shortened(culprit.title, _WIDTH)}; the report has its lines"]
-    return [shortened(line, _WIDTH) for line in (f"   culprit: {culprit.title}", *(f" {one}" for one in changed))]
+        return [f"   culprit: {bounded(culprit.title)}; the report has its lines"]
+    return [f"   culprit: {bounded(culprit.title)}", *(shortened(f" {one}", _WIDTH) for one in changed)]
 
 
 def _shared(sections: Mapping[str, Sequence[Remark]], lines: int) -> dict[str, int]:
@@ -151,14 +178,8 @@ def _shared(sections: Mapping[str, Sequence[Remark]], lines: int) -> dict[str, i
     return room
 
 
-def _first_clauses(line: str, width: int = _WIDTH) -> str:
-    """Shorten a remark by whole clauses, if it has several."""
-    clauses = line[: width - len("...")].rpartition("; ")[0]
-    return f"{clauses}; ..." if len(line) > width and len(clauses) > width // 2 else shortened(line, LONGEST)
-
-
 def _remark_lines(label: str, remarks: Sequence[Remark], room: int) -> list[str]:
-    lines = [_first_clauses(str(one)) for one in remarks]
+    lines = [bounded(str(one)) for one in remarks]
     if len(lines) <= room:
         return lines
     rest = remarks[room - 1 :]

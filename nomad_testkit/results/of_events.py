@@ -8,10 +8,8 @@ from nomad_testkit.events import CheckEvent, JobEvent
 from nomad_testkit.results.items import items_of_clauses
 from nomad_testkit.results.result import CHECK, FAILED, JOB, NOT_JUDGED, PASSED, Outcome, Result, id_of
 from nomad_testkit.results.values import value_of
-from nomad_testkit.words import cut_middle
 
 _OUTCOMES: Mapping[str, Outcome] = {"works": PASSED, "fails": FAILED, "not judged": NOT_JUDGED}
-_WIDTH = 194
 
 
 def of_check(event: CheckEvent) -> list[Result]:
@@ -58,7 +56,7 @@ def of_job(event: JobEvent) -> list[Result]:
 
 def _sentence(event: JobEvent, verb: str) -> str:
     when = f" after the {event.change}" if event.change and event.failed else ""
-    return cut_middle(f"job {event.job} {verb}{when}: {event.reason or event.cause}", _WIDTH)
+    return f"job {event.job} {verb}{when}: {event.reason or event.cause}"
 
 
 def _items(failure: str, cause: str) -> tuple[str, ...]:

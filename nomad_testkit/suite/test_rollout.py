@@ -22,7 +22,7 @@ from nomad_testkit import Cluster, Example, Settings, diff_amis
 from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
 from nomad_testkit.operations import aged
-from nomad_testkit.plugin.baseline_hooks import baseline_of
+from nomad_testkit.plugin.baseline_hooks import REPLACED, baseline_of, tell
 from nomad_testkit.plugin.judging import tolerates
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import Excused, is_night, note_results
@@ -157,6 +157,7 @@ def test_the_upgrade_destroys_nothing(upgrade: Upgrade, accepted: Acceptance, re
             upgrade.prepare()
     finally:
         note_results(request.node, [*upgrade.warnings, *upgrade.failures])
+        tell(request.node, REPLACED, sorted(upgrade.replaced))
     of_next_hosts = [] if has_rolled else _next_hosts(upgrade, accepted, request.node)
     require_none([*upgrade.failures, *of_next_hosts])
 

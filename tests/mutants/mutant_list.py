@@ -550,6 +550,18 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("report/screen.py", "every_item"): [("_change_lines", "if rest := len(changes) - len(shown):", "if rest := 0:")],
     ("nightly/output/objections.py", "every_item"): [("_with_other_items", "if not items <= told and", "if False and")],
     ("nightly/output/caveats.py", "closing"): [("caveats_of", "key_of(one) in known", "bool(known)")],
+    ("baseline/known_findings.py", "known_findings"): [
+        ("Findings.covering", "if all(keys)", "if any(keys)"),
+        ("Findings.covering", 'other.values[key].severity == "error"', "False"),
+        ("Newcomers.bring", 'finding.severity == "warning" and ', ""),
+        ("Newcomers.bring", "bool(are_new) and ", ""),
+    ],
+    ("nightly/output/folding.py", "folding"): [
+        ("_edits_behind", "if not own:", "if False:"),
+        ("_is_about", " and closes(loss.items, subject.protocol, subject.port)", ""),
+        ("_lost_host_behind", "tests.issubset(of_reboots)", "True"),
+    ],
+    ("nightly/output/other_edits.py", "other_edits"): [("is_accounted_for", "return all(", "return any(")],
     ("baseline/losses.py", "closing"): [("is_removal", " and not is_exposure", "")],
     ("baseline/partners.py", "partners"): [("partners_of", "    pair(has_address)\n", "")],
     ("provision/terraform/config/roles.py", "terraform_sizes"): [

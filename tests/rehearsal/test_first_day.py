@@ -33,7 +33,7 @@ finish
 """
 EXPECTED = (
     r"13 passed, 2 skipped",
-    r"passed: .* it may ship",
+    r"passed: .* on this machine; a night on AWS builds the AMI that ships",
     r"passed: .* only a night can ship it",
     r"served: GET 200 \S+/SHA512SUMS python",
     r"served: GET 200 \S+/debian-12-ec2-\w+\.tar\.xz python",

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from nomad_testkit.baseline.difference import Difference, statements
+from nomad_testkit.baseline.partners import without_first_index
 from nomad_testkit.baseline.record import CONFIG, JOB_SPECS, UNIT, UNITS
 from nomad_testkit.baseline.sentences import diff_lines, heading_of, hosts_among
 from nomad_testkit.baseline.sources.agents import VERSION
 from nomad_testkit.baseline.views.files import MODES, OTHER_FILES, PROGRAMS, WRITERS
-from nomad_testkit.baseline.views.resources import MOVED, RESOURCE
+from nomad_testkit.baseline.views.resources import MOVED, RESOURCE, type_of
 from nomad_testkit.baseline.views.settings import SETTINGS
 from nomad_testkit.nightly.differences import IMAGE_FILES, PACKAGES
-from nomad_testkit.nightly.output.origins import origin_of
+from nomad_testkit.nightly.output.origins import Origin, origin_of
 from nomad_testkit.words import counted, short_list
 
 _UNIT_FILE = re.compile(r".*/systemd/system/(?:[^/]+\.wants/)?([^/]+\.(?:service|timer|socket|mount|path))(?:\.d/.*)?")
@@ -30,18 +31,42 @@ class Change:
     lines: tuple[str, ...]
     differences: tuple[Difference, ...]
 
+    @property
+    def is_incidental(self) -> bool:
+        """Whether it is of packages, or of files of the AMI without a line to show, as an update brings many."""
+        is_of_image = all(one.section in (PACKAGES, IMAGE_FILES) for one in self.differences)
+        has_lines = any(line.lstrip().startswith(("+ ", "- ")) for line in self.lines)
+        return is_of_image and not has_lines and _thing_of(self.differences[0])[0] != UNIT
 
-def changes_of(differences: Sequence[Difference]) -> list[Change]:
-    """Return an entry for each thing that has changed; first what reaches the hosts."""
+    @property
+    def is_edit(self) -> bool:
+        """Whether it is something that the team has written."""
+        return not self.is_incidental and origin_of(self.differences[0]) != Origin.EFFECT
+
+
+def changes_of(differences: Sequence[Difference], replaced: Collection[str] = ()) -> list[Change]:
+    """Return an entry for each thing that has changed: the team's edits, then the rest of the AMI, then effects.
+
+    `replaced` are the addresses of the resources that the upgrade's plan replaces.
+    """
     things: dict[tuple[str, str], list[Difference]] = {}
     for one in sorted(differences, key=origin_of):
         things.setdefault(_thing_of(one), []).append(one)
     found = [(kind, _change(name, some)) for (kind, name), some in things.items()]
+    addresses = set(map(without_first_index, replaced))
+    found = [(kind, _with_replacement(one, addresses) if kind == RESOURCE else one) for kind, one in found]
     found = [(IMAGE_FILES if _is_only_a_path(change) else kind, change) for kind, change in found]
     found = _as_one(found, IMAGE_FILES, _MOST_PATHS, "files of the AMI differ, with no lines to show")
     found = _as_one(found, PACKAGES, _MOST_PACKAGES, "packages")
     found = _as_one(found, MOVED, _MOST_MOVES, "resources have new addresses")
-    return list(_with_equal_resources_joined(found))
+    return sorted(_with_equal_resources_joined(found), key=lambda one: (not one.is_edit, not one.is_incidental))
+
+
+def _with_replacement(change: Change, replaced: Collection[str]) -> Change:
+    if without_first_index(_address_of(change)) not in replaced:
+        return change
+    is_value = type_of(change.differences[0].section).startswith(("random_", "tls_"))
+    return replace(change, title=f"{change.title}; Terraform replaces {'its value' if is_value else 'it'}")
 
 
 def _thing_of(one: Difference) -> tuple[str, str]:
@@ -89,14 +114,16 @@ def _lines(differences: Sequence[Difference]) -> Iterator[str]:
 
 
 def _is_only_a_path(change: Change) -> bool:
-    return not change.lines and all(one.section == IMAGE_FILES and not one.package for one in change.differences)
+    is_link = all(line.startswith("link ") for line in change.lines) and change.is_incidental
+    is_of_files = all(one.section == IMAGE_FILES and not one.package for one in change.differences)
+    return is_of_files and (is_link or not change.lines)
 
 
 def _as_one(found: list[tuple[str, Change]], kind: str, most: int, what: str) -> list[tuple[str, Change]]:
     many = [change for own, change in found if own == kind]
     if len(many) <= most:
         return found
-    lines = tuple(line for one in many for line in (one.title, *one.lines))
+    lines = tuple(line for one in many for line in (one.title, *(one.lines if kind != IMAGE_FILES else ())))
     whole = Change(f"{len(many)} {what}", lines, tuple(one for change in many for one in change.differences))
     return [(own, whole if own == kind else one) for own, one in found if own != kind or one is many[0]]
 

@@ -10,11 +10,13 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from nomad_testkit.baseline.record import JOB_SPECS
 from nomad_testkit.bundled_suites import JOBS_TEST
 from nomad_testkit.files.scratch import users_path
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.objections import noun_of, objections
+from nomad_testkit.nightly.output.other_edits import other_edits
 from nomad_testkit.nightly.output.review_lines import (
     change_lines,
     example_lines,
@@ -24,9 +26,11 @@ from nomad_testkit.nightly.output.review_lines import (
 )
 from nomad_testkit.nightly.output.summary import ExampleSummary, Summary
 from nomad_testkit.nightly.verdict import left_suites
+from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import TO_CONFIRM, Closing, Objection, Remark, listed, of_example
 from nomad_testkit.report.words import short
+from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.words import counted
 
 _WIDTH_OF_TOPICS = 50
@@ -53,7 +57,7 @@ def closing_of(summary: Summary) -> Closing:
         failures=failures,
         further=further,
         accepted=_of_all(summary, partial(remarks.accepted, added=added)),
-        changed=changed,
+        changed=[*changed, *_also_edited(night)],
         warnings=_of_all(summary, remarks.warnings),
         audit=_audit_line(night),
         untested=[*_of_all(summary, remarks.untested), *(not_compared(night.review) if night.review else ())],
@@ -61,6 +65,11 @@ def closing_of(summary: Summary) -> Closing:
         search=[line for one in night.examples if one.investigation for line in one.investigation.lines()],
         differences=news.all_change_lines(night.first.verdict) if night.first.verdict else [],
     )
+
+
+def _also_edited(night: Night) -> list[Remark]:
+    files = redact(", ".join(other_edits(night)))
+    return [Remark("also edited", files, "", is_edit=True, is_last=True)] if files else []
 
 
 def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str, str]:
@@ -91,10 +100,12 @@ def _shipping(night: Night) -> str:
     project, candidate = night.first.project, night.first.candidate
     if not (night.is_releasable and project):
         return "it must not ship, since not all tests ran"
-    if not candidate.is_new:
-        return "it may ship"
     noun = {0: "configuration", 1: "AMI"}.get(len(candidate.built), "set of AMIs")
-    return f"it may ship, and is the last good {noun} of {project.name!r}"
+    kept = f"is the last good {noun} of {project.name!r}"
+    if candidate.amis and project.settings.target == EmbeddedTarget.name:  # such an AMI is a directory
+        passed = f"it {kept} on this machine" if candidate.is_new else "its files have passed on this machine"
+        return f"{passed}; a night on AWS builds the AMI that ships"
+    return f"it may ship, and {kept}" if candidate.is_new else "it may ship"
 
 
 def _versions(summary: Summary) -> str:
@@ -151,7 +162,7 @@ def _clusters_line(example: ExampleSummary) -> list[str]:
 
 
 def _failures(summary: Summary) -> list[Objection]:
-    """List those of all examples, first those of Terraform's plans, then the ones with symptoms or a culprit."""
+    """List those of all examples, first those of Terraform's plans, then those that name an edit or a culprit."""
     ended_by = (summary.first.steps[-1].nodeid,) if summary.night.failed_steps else None
     found = [
         replace(one, example=example.name, is_the_reason=any(result.tests == ended_by for result in one.cause.results))
@@ -163,7 +174,8 @@ def _failures(summary: Summary) -> list[Objection]:
 
 def _rank(failure: Objection) -> tuple[bool, ...]:
     is_of_plan = any(result.is_of_plan for result in failure.cause.results)
-    return not is_of_plan, not failure.symptoms, not failure.culprits
+    is_of_job_file = any(one.group == JOB_SPECS for one in news.differences_of(failure.cause.results))
+    return not is_of_plan, not (failure.symptoms or is_of_job_file), not failure.culprits
 
 
 def _why_failed(failures: Sequence[Objection]) -> str:

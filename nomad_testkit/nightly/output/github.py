@@ -12,7 +12,7 @@ from nomad_testkit.nightly.output.remarks import audit_warnings
 from nomad_testkit.nightly.output.summary import Summary
 from nomad_testkit.report import github
 from nomad_testkit.report.closing import Objection
-from nomad_testkit.report.screen import screen_lines
+from nomad_testkit.report.markdown import Links, markdown_of
 
 
 def tell_github(summary: Summary, progress: Progress) -> None:
@@ -27,8 +27,16 @@ def tell_github(summary: Summary, progress: Progress) -> None:
         progress(line)
     if night.first.no_rollout and night.first.request.expect_last_good and not night.first.start.exists:
         progress(github.warning({"rule": "no rollout", "hosts": [], "found": night.first.no_rollout}))
-    verdict, *lines = screen_lines(closing)
-    _append("GITHUB_STEP_SUMMARY", github.heading(verdict) + github.verbatim(lines))
+    _append("GITHUB_STEP_SUMMARY", markdown_of(closing, _links(summary.first.report.origin.commit)))
+
+
+def _links(commit: str) -> Links:
+    server, repository, run = (os.environ.get(f"GITHUB_{name}") for name in ("SERVER_URL", "REPOSITORY", "RUN_ID"))
+    if not (server and repository):
+        return Links()
+    commit = commit.removesuffix("-dirty") or os.environ.get("GITHUB_SHA", "")
+    files = f"{server}/{repository}/blob/{commit}" if commit else ""
+    return Links(files, f"{server}/{repository}/actions/runs/{run}#artifacts" if run else "")
 
 
 def _annotation(failure: Objection) -> str:

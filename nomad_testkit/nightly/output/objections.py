@@ -12,6 +12,7 @@ from nomad_testkit.baseline.sentences import subject_of
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
 from nomad_testkit.nightly.output.cause_first import cause_first
+from nomad_testkit.nightly.output.folding import once_for_all_groups, with_symptoms
 from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport
@@ -21,6 +22,7 @@ from nomad_testkit.results.result import DEFECT, ERROR, FACT, FINDING, JOB, LOSS
 from nomad_testkit.words import cut_end
 
 _LONGEST_TOPIC = 60
+_REMEDY = "remedy: "
 _NOUNS = {JOB: "job", TEST: "test", ERROR: "test", FINDING: "audit finding", STEP: "step"}
 _NOUNS_OF_DEFECTS = {
     "agent-failed": "agent",
@@ -62,8 +64,8 @@ def objections(example: ExampleRun, report: RunReport) -> list[Objection]:
         is_shared = any(one.id in ids for other in every if other is not cause for one in other.results)
         culprits = [one for one in proven if ids.intersection(one.failures)]
         objection = Objection(_with_cause_first(_with_test(cause)), topic_of(cause), _remedy(cause), culprits)
-        found.append(replace(objection, shares_an_id=is_shared, is_to_confirm=works))
-    return _with_symptoms(found)
+        found.append(replace(objection, shares_an_id=is_shared, is_to_confirm=works, notes=_other_notes(cause, every)))
+    return with_symptoms(found, report)
 
 
 def grouped(report: RunReport, unmerged: Sequence[Result] = ()) -> Iterator[Failure]:
@@ -86,12 +88,15 @@ def _with_other_items(cause: Failure, unmerged: Sequence[Result]) -> Failure:
     for result in (one for one in cause.results if not one.is_fatal):
         own = [one for one in unmerged if one.id == result.id and set(one.values) <= set(result.values)]
         told = {Item(value).text for one in own if one.cause == result.cause for value in one.masked_values}
+        if result.about and told:
+            first, *own = once_for_all_groups(sorted(own, key=lambda one: (one.cause != result.cause, one.is_loss)))
+            parts = [first.cause if part == result.cause else part for part in parts]
         for one in own:
             items = {Item(value).text for value in one.masked_values}
             if not items <= told and not any(one.cause in part for part in parts):
                 parts.append(one.cause)
             told |= items
-    return replace(cause, sentence="; ".join(parts), parts=tuple(parts)) if parts[1:] else cause
+    return replace(cause, sentence="; ".join(parts), parts=tuple(parts) if parts[1:] else ())
 
 
 def _is_removal(cause: Failure) -> bool:
@@ -99,18 +104,6 @@ def _is_removal(cause: Failure) -> bool:
     if not (cause.results and all(one.kind == FACT and one.differences for one in cause.results)):
         return False
     return all(map(is_removal, news.differences_of(cause.results)))
-
-
-def _with_symptoms(found: Sequence[Objection]) -> list[Objection]:
-    """Move each failure below the loss that has caused it, and put such losses first."""
-    symptoms: dict[int, list[Objection]] = {}
-    places = {result.id: at for at, one in enumerate(found) for result in one.cause.results if not result.caused_by}
-    for at, one in enumerate(found):
-        parents = [next((places[id] for id in result.caused_by if id in places), at) for result in one.cause.results]
-        parent = parents[0] if len(set(parents)) == 1 else at
-        symptoms.setdefault(parent, []).extend([one] if parent != at else [])
-    causes_first = sorted(symptoms, key=lambda at: (not symptoms[at], at))
-    return [replace(found[at], symptoms=symptoms[at]) for at in causes_first]
 
 
 def topic_of(cause: Failure) -> str:
@@ -163,7 +156,17 @@ def _with_cause_first(cause: Failure) -> Failure:
 
 
 def _remedy(cause: Failure) -> str:
-    # A note of several lines is an excerpt of a log, which the report shows.
-    notes = [note for test in cause.tests[:1] for note in test.notes if "\n" not in note]
-    remedies = dict.fromkeys(text.removeprefix("remedy: ") for text in (*cause.remedies, *notes))
+    written = [note.removeprefix(_REMEDY) for note in _notes(cause) if note.startswith(_REMEDY)]
+    remedies = dict.fromkeys([*(text.removeprefix(_REMEDY) for text in cause.remedies), *written])
     return " ".join(text for text in remedies if text != LOSS_REMEDY and text not in cause.sentence)
+
+
+def _other_notes(cause: Failure, every: Sequence[Failure]) -> list[str]:
+    """List those that are no remedy, and not a failure with an entry of its own."""
+    told = [text for one in every for text in (one.sentence, *(result.cause for result in one.results))]
+    return [note for note in _notes(cause) if not (note.startswith(_REMEDY) or any(note in text for text in told))]
+
+
+def _notes(cause: Failure) -> list[str]:
+    # A note of several lines is an excerpt of a log, which the report shows.
+    return [note for test in cause.tests[:1] for note in test.notes if "\n" not in note]

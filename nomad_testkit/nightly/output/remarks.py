@@ -14,6 +14,7 @@ from nomad_testkit.nightly.output.caveats import THE_REAL_IMAGE, caveats_of
 from nomad_testkit.nightly.output.changes import changes_of
 from nomad_testkit.nightly.output.objections import grouped, topic_of
 from nomad_testkit.nightly.output.summary import ExampleSummary
+from nomad_testkit.plugin.baseline_hooks import REPLACED
 from nomad_testkit.report.causes import Failure
 from nomad_testkit.report.closing import Remark
 from nomad_testkit.results.acceptances import Accepted
@@ -47,8 +48,9 @@ def changed(example: ExampleSummary) -> Iterator[Remark]:
     losses = news.differences_of([*verdict.failures, *(result for result, _ in verdict.accepted)])
     # A loss that is reported by its effect, as with a limit that a job exceeds, is still the edit.
     by_effect = [one for one in news.differences_of(verdict.results) if one.is_loss and one not in losses]
-    for change in changes_of([*news.changes(verdict), *(one for one in by_effect if one.group != SUITES)]):
-        yield Remark("changed", change.title, "", lines=change.lines)
+    replaced = [address for test in example.report.tests for name, address in test.properties if name == REPLACED]
+    for change in changes_of([*news.changes(verdict), *(one for one in by_effect if one.group != SUITES)], replaced):
+        yield Remark("changed", change.title, "", lines=change.lines, is_edit=change.is_edit)
 
 
 def warnings(example: ExampleSummary) -> Iterator[Remark]:

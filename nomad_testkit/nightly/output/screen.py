@@ -14,21 +14,23 @@ from nomad_testkit.bundled_suites import ROLLOUT, module_named
 from nomad_testkit.events import Progress
 from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.nightly.output.cause_first import cause_first
+from nomad_testkit.nightly.output.folding import once_for_all_groups
 from nomad_testkit.nightly.request import write_artifact
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import shortened
+from nomad_testkit.report.clauses import clause_lines
 from nomad_testkit.report.closing import of_example
 from nomad_testkit.report.github import inert
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.report.results import results_of
 from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.reasons import Reason, reason_of
-from nomad_testkit.results.result import FAILED, Result
+from nomad_testkit.results.result import ERROR, FAILED, Result
 from nomad_testkit.results.verdict import judge
 
 _MOST_AT_ONCE = 8
-_LONGEST = 220
-"""With its time, a failure fits into two rows of 120 characters."""
+_INDENT = " " * 20
+"""That of a further clause, below the text after the time and the step."""
 QUIET_SECONDS = 55.0
 """The longest silence; less than a minute, since a busy machine wakes a thread late."""
 
@@ -97,21 +99,22 @@ class Screen:
         self._timed(name, what)
 
     def _timed(self, name: str, what: str) -> None:
-        self.say(f"{time.monotonic() - self._began:4.0f} s  {name:9} {printable(what)}")
+        first, *others = clause_lines(printable(what), _INDENT)
+        self.say("\n".join([f"{time.monotonic() - self._began:4.0f} s  {name:9} {first}", *others]))
 
     def waiting(self, line: str) -> None:
         """Show what a session has been waiting for."""
-        self._timed("waiting", shortened(line.removeprefix("waiting "), _LONGEST))
+        self._timed("waiting", line.removeprefix("waiting "))
 
     def failures(self, example: str, failures: Sequence[Result]) -> None:
         """Show those of an example's failures that were not shown yet."""
         new = [one for one in failures if (example, one.id, reason_of(one)) not in self._failed]
         self._failed.update((example, one.id, reason_of(one)) for one in new)
-        causes = list(dict.fromkeys(cause_first(one.cause, [one]) for one in new))
+        causes = list(dict.fromkeys(map(_sentence, once_for_all_groups(new))))
         if len(causes) > _MOST_AT_ONCE:
             causes[_MOST_AT_ONCE:] = [f"{len(causes) - _MOST_AT_ONCE} more, which the verdict has"]
         for cause in causes:
-            self._timed("FAILED", of_example(example, shortened(cause, _LONGEST)))
+            self._timed("FAILED", of_example(example, cause))
 
     def detail(self, line: str) -> None:
         """Log a line of progress, and show it if it is a warning."""
@@ -144,6 +147,11 @@ class Screen:
     def _lose_log(self, file: Path, error: OSError) -> None:
         self._verbose = True
         self._terminal(f"warning: {file} cannot be written: {error.strerror}")
+
+
+def _sentence(failure: Result) -> str:
+    # The message of an error that is not ours is quoted output.
+    return shortened(failure.cause) if failure.kind == ERROR else cause_first(failure.cause, [failure])
 
 
 @dataclass

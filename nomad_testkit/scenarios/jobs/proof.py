@@ -318,4 +318,4 @@ class _Prover:
 
 
 def _brief(proof: Proof) -> str:
-    return redact(f"{proof.job.id}: {proof.outcome.seen}")[:200]
+    return redact(f"{proof.job.id}: {proof.outcome.seen}").partition("\n")[0]

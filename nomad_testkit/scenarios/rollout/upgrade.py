@@ -57,6 +57,8 @@ class Upgrade:
     why_too_small: str = ""
     """Why the cluster, as it was deployed, allows no rollout."""
     verdicts: list[PlanVerdict] = field(default_factory=list)
+    replaced: set[str] = field(default_factory=set)
+    """The addresses of the resources that any plan replaces."""
     _sources: Mapping[str, LaunchSource] | None = None
     """The groups as they were before the first apply; None until then."""
     _has_settled: bool = True
@@ -212,6 +214,8 @@ class Upgrade:
         return plan
 
     def _judge(self, next_apply: NextApply, plan: Json) -> None:
+        changes = plan.get("resource_changes", ())
+        self.replaced.update(one["address"] for one in changes if {"create", "delete"} <= {*one["change"]["actions"]})
         hosts = {host.instance_id for host in self.cluster.hosts}
         self.verdicts.append(judge_plan(plan, next_apply.servers, hosts, next_apply.state.outputs))
 

@@ -176,3 +176,11 @@ def test_a_path_is_no_secret() -> None:
     found = file_change("/etc/systemd/system/a.service", None, unit, None, line, is_agents=False)
     assert found
     assert found.lines == (f"+ {line}",)
+
+
+@pytest.mark.parametrize(
+    ("replaced", "ending"), [(["random_id.key[0]"], "; Terraform replaces its value"), (["random_id.other"], "")]
+)
+def test_a_value_that_the_plan_replaces_is_said_to_be_replaced(replaced: list[str], ending: str) -> None:
+    (change,) = changes_of([resource("random_id.key", "keepers", None, ["a=b"])], replaced)
+    assert change.title == f"random_id.key: keepers{ending}"

@@ -17,14 +17,18 @@ from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.repository import traced
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output.caveats import caveats_of, key_of
+from nomad_testkit.nightly.output.closing import closing_of
 from nomad_testkit.nightly.output.files import write_outputs
+from nomad_testkit.nightly.output.screen import Screen
+from nomad_testkit.nightly.output.summary import summarize
 from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.session import launcher
 from nomad_testkit.report.closing import Culprit
+from nomad_testkit.report.markdown import Links, markdown_of
 from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, TestRecord
 from nomad_testkit.report.page import render
 from nomad_testkit.results.acceptances import Accepted, utc_today
-from nomad_testkit.results.result import DEFECT, FAILED, JOB, PASSED, Result
+from nomad_testkit.results.result import DEFECT, ERROR, FAILED, JOB, PASSED, Result
 from nomad_testkit.results.verdict import judge
 from nomad_testkit.substitutions import of_stand_in
 
@@ -88,6 +92,8 @@ def test_github_and_the_report_have_the_same_closing(monkeypatch: pytest.MonkeyP
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", "summary.md")
     monkeypatch.setenv("GITHUB_OUTPUT", "output")
+    for name, value in {"SERVER_URL": "https://github.example", "REPOSITORY": "team/infra", "RUN_ID": "7"}.items():
+        monkeypatch.setenv(f"GITHUB_{name}", value)
     night, said = red_night(), list[str]()
     write_outputs(night, said.append)
     assert [line.split("::")[1] for line in said] == [
@@ -95,11 +101,34 @@ def test_github_and_the_report_have_the_same_closing(monkeypatch: pytest.MonkeyP
         "error title=failure%3A dns",
         "warning title=swap-on",
     ]
-    assert Path("summary.md").read_text().split() == ["##", *" ".join(closing_lines(night)).split()]
+    run = "https://github.example/team/infra"
+    assert Path("summary.md").read_text().splitlines()[:12] == [
+        f"## {closing_lines(night)[0]}",
+        "",
+        "Tested ami-2 at commit bbbbbbb against the last good ami-1 at commit aaaaaaa.",
+        "",
+        "### What failed",
+        "",
+        "- **regression:** old.service is no longer active on clients",
+        f"  - culprit: [main.tf:3 (uncommitted)]({run}/blob/{'b' * 40}/main.tf#L3)",
+        "    ```",
+        "        - unit = <old>",
+        "    ```",
+        f"  - to accept it: `nomad-testkit accept {GONE.id} --reason TEXT`",
+    ]
+    for text in ("Mend it.", "(Known.)", "90 s", "swap-on", "a for b", f"]({run}/actions/runs/7#artifacts)"):
+        assert text in Path("summary.md").read_text()
     page = night.first.places.report.read_text().partition("<body>")[2]
     texts = ["it must not ship", "ami-1 at commit", "unit = &lt;old&gt;", "Mend it.", "90 s", "a for b", "tests passed"]
     assert sorted(texts, key=page.index) == texts
     assert "Other failed tests" not in page  # the step is the evidence of its failure
+
+
+def test_a_users_text_stays_text_in_the_summary() -> None:
+    edit = Difference("a", "files", "/etc/a", True, True, is_loss=False, parts=["+ ````", "+ # b"])
+    text = markdown_of(closing_of(summarize(night_with(defect("a", "<b>[a](b)\n# c"), edit.result()))), Links())
+    assert "- **failure:** \\<b\\>\\[a\\](b) # c\n" in text
+    assert "  `````\n  + ````\n  + # b\n  `````\n" in text
 
 
 def test_many_failures_fit_and_none_is_silent() -> None:
@@ -185,7 +214,7 @@ def test_a_cause_comes_first_and_its_symptoms_below_it() -> None:
     unplaced = Result(JOB, "api", FAILED, "api cannot be placed", values=("unplaced",), caused_by=(SICK.id,))
     lines = closing_lines(night_with(defect("dns"), unplaced, SICK))
     assert lines[0].startswith("failed: 1 failure and 1 regression")
-    assert lines[2:4] == [f"regression: {SICK.cause}", "   so: api cannot be placed"]
+    assert lines[2:4] == [f"regression: {SICK.cause}", f"   so: api cannot be placed [{unplaced.id}]"]
 
 
 def test_caveats_that_the_start_had_take_one_line() -> None:
@@ -266,9 +295,38 @@ def test_a_failure_begins_with_its_cause(reason: str, start: str) -> None:
     assert closing_lines(night_with(failure))[2].startswith(f"failure: {start}")
 
 
-def test_a_failure_fits_into_two_rows() -> None:
-    failures = [defect(name, f"{name}{'x' * 400}") for name in "abcdef"]
-    assert max(map(len, closing_lines(night_with(*failures)))) <= 240
+def test_our_sentences_are_printed_whole_with_a_clause_to_a_line() -> None:
+    clauses = [f"{'long ' * 60}(not confirmed: a; b);", "udp is closed too"]
+    failure, live = defect("a", " ".join(clauses)), list[str]()
+    assert closing_lines(night_with(failure))[2:4] == [f"failure: {clauses[0]}", f"      {clauses[1]}"]
+    Screen(live.append, verbose=False).failures("", [failure])
+    Screen(live.append, verbose=False).waiting(f"waiting {failure.cause}")
+    for text in live:
+        assert [line[17:].strip() for line in text.splitlines()] == clauses
+
+
+def test_the_message_of_an_assertion_is_cut() -> None:
+    failure = Result(ERROR, "test_a", FAILED, "assert " + "x " * 500, values=("x",))
+    assert max(map(len, closing_lines(night_with(failure)))) <= 520
+
+
+def test_only_what_was_written_as_a_remedy_is_printed_as_one() -> None:
+    drain, lost = (replace(defect(name), remedy="", tests=("a",)) for name in ("drain", "traffic"))
+    test = TestRecord("a", "failed", notes=(lost.cause, "b was not rebooted", "remedy: Drain it."))
+    lines = closing_lines(with_report(night_with(drain, lost), tests=(test,)))
+    assert lines[2:5] == ["failure: drain is broken", "   b was not rebooted", "   remedy: Drain it."]
+
+
+def test_no_edit_of_the_team_is_pushed_off_the_screen() -> None:
+    def file(number: int, line: str) -> Difference:
+        return Difference("the AMI", "image files", f"/etc/{number}", None, True, is_loss=False, parts=[line])
+
+    others = [file(number, "link to a.pem" if number < 73 else "content hidden") for number in range(100)]
+    edits = [Difference("the configuration", f"resource aws_lb.n{one}", "size", one, 0, False) for one in range(1, 26)]
+    lines = closing_lines(night_with(*(one.result() for one in (*others, *edits))))
+    changed = [line for line in lines if line.startswith("changed")]
+    assert ["aws_lb" in line for line in changed] == [True] * 25 + [False]
+    assert changed[-1] == "changed: 28 more, which the report has"
 
 
 def test_a_night_may_pass_without_a_build_or_a_test(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -259,7 +259,7 @@ def test_every_output_of_a_night_has_both_causes(monkeypatch: pytest.MonkeyPatch
     screen = LiveTests(Screen(live.append, verbose=False), [])
     for test in report.tests:
         screen(test)
-    summary = [line for line in Path("summary.md").read_text().splitlines() if "failure: " in line]
+    summary = [line.replace("\\", "") for line in Path("summary.md").read_text().splitlines() if "failure:" in line]
     headings = [line for line in night.first.places.report.read_text().splitlines() if '<h3 id="cause-' in line]
     for shop, mail in (annotations, live, summary, headings):
         assert SHOP.seen in shop
