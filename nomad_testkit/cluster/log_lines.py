@@ -46,6 +46,10 @@ _USUAL = re.compile(
     r"|without introduction token|read CNI plugins directory|re-join any previously known node"
 )
 """What a sound agent logs when it starts or stops."""
+_OF_A_REQUEST = re.compile(
+    r"\bhttp: (Request error|request failed|TLS handshake error)|agent\.client: RPC failed to server"
+)
+"""Consul's client logs the last for whichever caller it has forwarded; its own routines log their errors again."""
 
 
 class Level(IntEnum):
@@ -71,6 +75,14 @@ class Message:
     def is_notable(self) -> bool:
         """Whether it is an error or a warning that a sound agent does not log."""
         return self.level == Level.FATAL or (self.level > Level.INFO and not _USUAL.search(self.text))
+
+    @property
+    def is_of_a_request(self) -> bool:
+        """Whether it reports a failed request to the agent's API.
+
+        That may be one of ours, whatever address it names: we also connect from the host itself.
+        """
+        return bool(_OF_A_REQUEST.search(self.text))
 
     @property
     def is_last_word(self) -> bool:
@@ -164,7 +176,8 @@ def from_file(text: str, written: float) -> list[Message]:
 def errors_in(logged: Iterable[Message], width: int = _WIDTH) -> list[str]:
     """Choose the errors of an agent's last start that has any, the likeliest cause first and each once.
 
-    Warnings count if they are newer than every error. Each has at most about `width` characters.
+    Warnings count if they are newer than every error, and failed requests to its API never do. Each has at most about
+    `width` characters.
 
     >>> errors_in(map(parse, ["[WARN] old", "[ERROR] no key fits", "[ERROR] try 1: No cluster leader", "[WARN] no"]))
     ['[ERROR] no key fits', '[WARN] no', '[ERROR] try 1: No cluster leader']
@@ -174,7 +187,7 @@ def errors_in(logged: Iterable[Message], width: int = _WIDTH) -> list[str]:
     for message in logged:
         if _START.match(message.text):
             started = True
-        elif message.is_notable:
+        elif message.is_notable and not message.is_of_a_request:
             chosen, started = [message] if started else [*chosen, message], False
     causes = [at for at, one in enumerate(chosen) if one.level >= Level.ERROR and not FOLLOWS.search(one.text)]
     recent = [one for at, one in enumerate(chosen) if one.level >= Level.ERROR or at > max(causes, default=-1)]
