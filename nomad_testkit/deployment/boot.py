@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from nomad_testkit.cluster.check import brief
 from nomad_testkit.cluster.timeline import BOOTING, CONSUL_JOINED, NOMAD_READY, PENDING, PHASES, USER_DATA, HostTimeline
 from nomad_testkit.events import Progress
 from nomad_testkit.examples.roles import Roles
@@ -17,8 +18,6 @@ HEARTBEAT_SECONDS = 15.0
 """Seconds without output after which a line says what is still awaited."""
 
 _AWAITED = {PENDING: "the instance to run", BOOTING: "sshd", USER_DATA: "Consul to join", CONSUL_JOINED: "Nomad"}
-_SEEN = 160
-"""Longest excerpt of what was seen, in characters."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +133,7 @@ class Boot:
             due = not self.is_shown and now - self._said >= HEARTBEAT_SECONDS
         if due:
             left = f"waiting for {what}, at most {self.deadline.remaining():.0f} s more"
-            self._line(f"{left}: {seen[:_SEEN]}" if seen else left)
+            self._line(f"{left}: {brief(seen)}" if seen else left)
 
     def ended(self, what: str) -> float:
         """Record the end of a wait and return the seconds since the start."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import textwrap
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -22,7 +21,6 @@ _LOGGERS = (
 )
 SILENT_SECONDS = 18.0
 """A wait is shown only after so long without another line; a deployment shows its own more often."""
-_WAIT_LENGTH = 200
 
 
 class _Shown(logging.Handler):
@@ -40,7 +38,7 @@ class _Shown(logging.Handler):
             self._progress(text)
         # Other threads watch hosts or send traffic; their waits do not hold up the caller.
         elif record.thread == threading.main_thread().ident and self._progress.silent_seconds >= SILENT_SECONDS:
-            self._progress(textwrap.shorten(text, _WAIT_LENGTH, placeholder=" ..."))
+            self._progress(text.partition("\n")[0])
 
     def close(self) -> None:
         self.acquire()  # another thread must not suspend capturing while pytest does

@@ -6,6 +6,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
@@ -24,6 +25,7 @@ from nomad_testkit.cluster.join_obstacles import JoinObstacles
 from nomad_testkit.cluster.state import ask_within, joined_consul, ready_in_nomad
 from nomad_testkit.cluster.stuck_hosts import own_error, stuck_hosts
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
+from nomad_testkit.cluster.waiting_user_data import WaitingUserData
 from nomad_testkit.deployment.boot import Boot
 from nomad_testkit.deployment.keyring import HELD, await_key, hold_client
 from nomad_testkit.deployment.strangers import strangers, withdraw
@@ -205,6 +207,7 @@ class Readiness:
         self, name: str, probe: Callable[[], Ok[T] | Pending | Broken], explain: Callable[[], str] = lambda: ""
     ) -> T:
         """Wait for a probe while no host fails. Raise BrokenError or WaitTimeout, with the logs of the stuck hosts."""
+        user_data = WaitingUserData(self.deadline.clock)
 
         def look() -> Ok[T] | Pending | Broken:
             broken = self.watch.broken
@@ -216,9 +219,13 @@ class Readiness:
 
         def guarded() -> Ok[T] | Pending | Broken:
             answer = probe_aws(look)
-            if isinstance(answer, Pending):
-                self.boot.waits(name, with_names(answer.seen, self._names()))
-            return answer
+            if not isinstance(answer, Pending):
+                return answer
+            names = self._names()
+            user_data.look(self._late_ones(names), now=self.deadline.passed)
+            seen = with_names(_with_clause(answer.seen, user_data.seen), names)
+            self.boot.waits(name, seen)
+            return replace(answer, seen=seen)
 
         self.boot.waits(name)
         try:
@@ -233,7 +240,7 @@ class Readiness:
             explained_error = type(error)(with_names(f"{error}{explain()}{stuck}", names))
             explained_error.causes = named(error.causes, names)
             explained_error.cause = with_names(brief(error.cause), names)
-            if _has_timed_out(error) and (words := own_error(self._late_ones(names))):
+            if _has_timed_out(error) and not user_data.seen and (words := own_error(self._late_ones(names))):
                 explained_error.cause += f"; {words}"
             raise explained_error from None
         self.timings[name] = self.boot.ended(name)
@@ -267,7 +274,8 @@ class Readiness:
         return group_names([(row.host.instance_id, row.host.group) for row in self.boot.view().rows])
 
     def _late_ones(self, names: Mapping[str, str]) -> list[tuple[str, Host]]:
-        return [(names.get(host.instance_id, host.instance.group), host) for host in self._late(self._up)]
+        members = [host for host in self._up if host.instance.group not in self._others]
+        return [(names.get(host.instance_id, host.instance.group), host) for host in self._late(members)]
 
     def _stuck(self, names: Mapping[str, str]) -> list[tuple[str, Host]]:
         """List the hosts that are not ready, with their names; all hosts if every one is ready."""
@@ -288,6 +296,13 @@ class Readiness:
         causes = tuple(Cause("host-ended", host=instance.instance_id) for instance in ended)
         reasons, consoles = zip(*(_describe_end(self.target, self.run_id, one) for one in ended), strict=True)
         return Broken("\n".join([*reasons, *filter(None, consoles)]), causes)
+
+
+def _with_clause(seen: str, clause: str) -> str:
+    """Add a clause to the first line of a text; further lines quote logs."""
+    if not clause:
+        return seen
+    return "\n".join([f"{brief(seen)}; {clause}", *seen.strip().splitlines()[1:]])
 
 
 def _has_timed_out(error: WaitTimeout | BrokenError) -> bool:

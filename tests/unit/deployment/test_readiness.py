@@ -13,17 +13,17 @@ from botocore.exceptions import ConnectionClosedError, NoCredentialsError
 from eventually import eventually
 from faulty_api import REFUSED, THROTTLED, refusal
 
-from nomad_testkit.cluster import host_watch
+from nomad_testkit.cluster import host_watch, waiting_user_data
 from nomad_testkit.cluster.state import joined_consul, ready_in_nomad
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY
 from nomad_testkit.deployment import readiness
-from nomad_testkit.deployment.boot import Boot
+from nomad_testkit.deployment.boot import HEARTBEAT_SECONDS, Boot
 from nomad_testkit.deployment.readiness import Readiness
 from nomad_testkit.errors import AgentApiError, BrokenError, HostError, WaitTimeout
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.ssh import CommandResult
 from nomad_testkit.targets.network import Instance
-from nomad_testkit.wait import Deadline, wait_until
+from nomad_testkit.wait import Deadline, Pending, wait_until
 
 RUN, FULL = "nt-1", "We currently do not have sufficient t2.micro capacity"
 
@@ -228,3 +228,27 @@ def test_another_server_is_asked_where_one_does_not_answer(monkeypatch: pytest.M
         wait_for._up = hosts
         eventually("what the servers see", lambda: {host.instance_id: host.phase for host in boot.timeline()} == wanted)
     assert hosts[2].consul.members.call_count == 0, "clients are not asked"
+
+
+@pytest.mark.parametrize(("clause", "last"), [("it waits in `x`", "it waits in `x`, after"), ("", "; consul logs: no")])
+def test_a_wait_shows_the_user_data_from_its_first_line_to_its_error(fake: Any, clause: str, last: str) -> None:
+    now, lines, seen = 0.0, list[str](), f"no leader{', not yet' * 30}"
+
+    def probe() -> Pending:
+        nonlocal now
+        now += HEARTBEAT_SECONDS
+        return Pending(seen)
+
+    fake(readiness, stuck_hosts=lambda *_: "", own_error=lambda _: "consul logs: no")
+    fake(waiting_user_data, describe=lambda _: [clause])
+    instance = Instance("i-1", "servers", "running", "172.31.0.4", "", "us-east-1a", "ami-1")
+    boot = Boot("a cluster", Deadline.after(20, clock=lambda: now), say=lines.append)
+    wait_for = Readiness(provisioner(MagicMock(), lambda: [instance]), boot, Roles(), host_of)
+    wait_for._up.append(server := host_of(instance))
+    server.unit_state.return_value.active = "activating" if clause else "active"
+    boot.see([instance])
+    with pytest.raises(WaitTimeout) as caught:
+        wait_for.phase("Consul leader", probe)
+    assert lines[0].endswith(f"{seen}; on servers-0, {clause}" if clause else seen)
+    assert last in caught.value.cause
+    assert ("consul logs" in caught.value.cause) == (not clause)
