@@ -24,6 +24,7 @@ from nomad_testkit.interrupts import deferred
 from nomad_testkit.provision.terraform.messages import Failure, Output
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.words import cut_end
 
 logger = logging.getLogger(__name__)
 
@@ -74,7 +75,9 @@ class Runner:
             def probe() -> Ok[int] | Pending:
                 status = process.poll()
                 listen(progress)
-                return Pending(said.lines[-1] if said.lines else "it runs") if status is None else Ok(status)
+                return (
+                    Pending(cut_end(said.lines[-1], 200) if said.lines else "it runs") if status is None else Ok(status)
+                )
 
             late = False
             try:

@@ -32,6 +32,7 @@ from nomad_testkit.provision.terraform.hosts.adoption import adopt
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.provision.terraform.state import Applied
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in, pending_on
+from nomad_testkit.words import short_list
 
 USER_DATA_SECONDS = 120.0
 """After that long, the agents of a host count although its user data still runs; it may never end."""
@@ -77,6 +78,7 @@ class RoleDiscovery:
 
     `hints` are the roles that the outputs suggest. Only the groups in `divisible` may have hosts of several roles.
     Unless it `expects_nomad`, hosts without any trace of Nomad are a cluster of Consul alone.
+    With `folds`, hosts that wait for the same reason share a clause; a rollout's acceptances hold one for each host.
     """
 
     def __init__(
@@ -88,11 +90,12 @@ class RoleDiscovery:
         end: Deadline,
         *,
         expects_nomad: bool = True,
+        folds: bool = False,
     ) -> None:
         self._hosts, self._sizes, self._hints, self._divisible = hosts, sizes, hints, divisible
         self._impatience = end.child(min(USER_DATA_SECONDS, end.remaining() / 2))
         self._end = end
-        self._expects_nomad = expects_nomad
+        self._expects_nomad, self._folds = expects_nomad, folds
         self._late: Deadline | None = None
         self._seen: dict[str, Seen] = {}
         self._again: Sequence[Host] = hosts
@@ -106,7 +109,7 @@ class RoleDiscovery:
         self._again = [host for host in self._hosts if host.instance_id not in self._seen]
         if self._again:
             whys = {host: getattr(answers.get(host.instance_id), "seen", "it does not answer") for host in self._again}
-            return Pending("; ".join(f"{host}: {why}" for host, why in whys.items()))
+            return Pending(_folded(whys) if self._folds else "; ".join(f"{host}: {why}" for host, why in whys.items()))
         consul_alone = not self._expects_nomad and _is_consul_alone(self._seen.values())
         lacking = lacking_agents(self._seen, self._hints, self._divisible, consul_alone=consul_alone)
         self._again = [host for host in self._hosts if host.instance_id in lacking]
@@ -128,6 +131,13 @@ class RoleDiscovery:
             return Pending("its user data still runs")
         seen = _seen(host, "its user data starts it" if "starts-nomad" in more else "")
         return seen if state == "active" or _nomad_roles(seen) else Pending("its user data still runs, without Nomad")
+
+
+def _folded(whys: Mapping[Host, str]) -> str:
+    hosts: dict[str, list[str]] = {}
+    for host, why in whys.items():
+        hosts.setdefault(why, []).append(str(host))
+    return "; ".join(f"{short_list(some, 1)}: {why}" for why, some in hosts.items())
 
 
 def _seen(host: Host, sign: str) -> Seen:
@@ -272,7 +282,13 @@ def await_roles(applied: Applied, readiness: Waiting, context: Context) -> tuple
         hosts = readiness.await_hosts(applied.hosts)
         expects_nomad = mentions_nomad(applied.example.folder)
         probe = RoleDiscovery(
-            hosts, applied.hosts, applied.hints, applied.divisible, readiness.deadline, expects_nomad=expects_nomad
+            hosts,
+            applied.hosts,
+            applied.hints,
+            applied.divisible,
+            readiness.deadline,
+            expects_nomad=expects_nomad,
+            folds=True,
         )
         layout = readiness.phase(ROLES_FOUND, probe)
     except (BrokenError, WaitTimeout) as error:
