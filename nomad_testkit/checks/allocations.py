@@ -8,6 +8,7 @@ from datetime import datetime
 from typing import Any, Self
 
 from nomad_testkit.jobs.intended_exits import IntendedExits, intended_exits
+from nomad_testkit.jobs.refusals import Refusal
 from nomad_testkit.jobs.task_events import last_event, why_unfinished
 from nomad_testkit.jobs.task_runs import main_tasks
 
@@ -49,6 +50,8 @@ class ParsedAllocation:
     intended_exits: IntendedExits = field(default_factory=IntendedExits)
     unfinished: tuple[str, ...] = ()
     """In a batch job, the main tasks that have not exited with 0 by themselves, although Nomad calls it complete."""
+    refusals: tuple[Refusal, ...] = ()
+    """What its templates may not read."""
 
     @classmethod
     def parse(cls, alloc: Mapping[str, Any], group: Mapping[str, Any] | None = None, *, finite: bool = False) -> Self:

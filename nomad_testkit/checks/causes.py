@@ -8,7 +8,7 @@ import shlex
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState, job_state
@@ -17,6 +17,7 @@ from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import HostError
 from nomad_testkit.jobs.demands import Client, driver_fault
+from nomad_testkit.jobs.refusals import DENIED, DEPENDENCY, Refusal, refusal_in
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline
 
@@ -38,8 +39,6 @@ _LIMITS = {
 """By the event of a task, what an embedded host cannot provide, since it is a container itself."""
 _UNKNOWN_REGISTRY = re.compile(r"Failed to pull.*lookup .*(no such host|server misbehaving)")
 _MODE_NOT_ALLOWED = re.compile(r'cannot apply \\?"(pid|ipc|uts|userns)_mode\\?" configuration')
-_DEPENDENCY = re.compile(r"(?:vault|nomad|kv|health|catalog)\.[\w.]+\([^()]*\)")
-_DENIED = re.compile(r"[Cc]ode: 403")
 _LOGS_READ = 3
 _SLOW_START = 15.0
 """Seconds after which the log is read for a pending allocation whose events tell nothing."""
@@ -48,13 +47,20 @@ _LOG_SECONDS = 8.0
 _LOG_LINES, _ERROR_LENGTH = 2000, 300
 
 
+class Logged(NamedTuple):
+    """Why an allocation does not start, by its client's log."""
+
+    errors: str
+    refusals: tuple[Refusal, ...]
+
+
 class RecentLogs:
     """What clients have logged about allocations. A caller that polls many jobs keeps one: reading a log is slow."""
 
     def __init__(self) -> None:
-        self._read: dict[tuple[str, str], tuple[Deadline, str | None]] = {}
+        self._read: dict[tuple[str, str], tuple[Deadline, Logged | None]] = {}
 
-    def errors(self, host: Host, alloc: ParsedAllocation) -> str | None:
+    def errors(self, host: Host, alloc: ParsedAllocation) -> Logged | None:
         """Return why an allocation does not start; None if the log cannot be read."""
         key = (alloc.id, alloc.event)
         if key not in self._read or self._read[key][0].passed:
@@ -91,7 +97,7 @@ def _is_held_up(alloc: ParsedAllocation, now: float) -> bool:
     return alloc.status == "pending" and ("Missing: " in alloc.event or now - alloc.created_at / 1e9 > _SLOW_START)
 
 
-def _logged_errors(host: Host, alloc: ParsedAllocation) -> str | None:
+def _logged_errors(host: Host, alloc: ParsedAllocation) -> Logged | None:
     """Return why an allocation does not start; None if the log cannot be read.
 
     While the client retries and logs each error, a template's event says only "Missing", and Vault's hook has none.
@@ -100,24 +106,30 @@ def _logged_errors(host: Host, alloc: ParsedAllocation) -> str | None:
         unit = shlex.quote(host.unit_of("nomad"))
         command = f"journalctl -u {unit} --no-pager -o cat -n {_LOG_LINES} --since @{alloc.created_at // 10**9}"
         log = host.run(command, sudo=True).stdout  # only its excerpts are redacted, which is much faster
-        errors = []
-        for dependency in map(re.escape, _DEPENDENCY.findall(alloc.event)):
-            found = re.findall(rf"\(view\) (?:{dependency}: )+(.*?)\((?:retry attempt|exceeded max)", log, re.DOTALL)
-            errors += [" ".join(redact(error).replace("|", " ").split())[:_ERROR_LENGTH] for error in found[-1:]]
+        errors, refusals = [], []
+        for dependency in DEPENDENCY.findall(alloc.event):
+            attempt = rf"\(view\) (?:{re.escape(dependency)}: )+(.*?)\((?:retry attempt|exceeded max)"
+            for error in re.findall(attempt, log, re.DOTALL)[-1:]:
+                errors.append(" ".join(redact(error).replace("|", " ").split())[:_ERROR_LENGTH])
+                if DENIED.search(errors[-1]):
+                    refusals.append(Refusal(dependency, errors[-1]))
         own = re.findall(rf"\[ERROR\] \S+ ([^\n]*?): alloc_id={alloc.id}\b[^\n]*? error=([^\n]*)", log)
         errors += [] if errors else [redact(": ".join(parts))[:_ERROR_LENGTH] for parts in own[-1:]]
-        return "; ".join(errors) if log.strip() else None
+        return Logged("; ".join(errors), tuple(refusals)) if log.strip() else None
     return None
 
 
-def _explained(cluster: ClusterView, job: Job, alloc: ParsedAllocation, errors: str | None) -> ParsedAllocation:
+def _explained(cluster: ClusterView, job: Job, alloc: ParsedAllocation, logged: Logged | None) -> ParsedAllocation:
+    errors, refusals = logged or Logged("", ())
     event = f"{alloc.event}, and its client logs: {errors}" if errors else alloc.event
-    if job.original_id != job.id and _lacks_rights(event, job.original_id, is_complete=errors is not None):
+    if last := refusal_in(alloc.event):
+        refusals = (last,)
+    if job.original_id != job.id and _lacks_rights(event, job.original_id, is_complete=logged is not None):
         event += (
             f" (the job was renamed to {job.id}, so it is missing the rights of the id {job.original_id!r}; "
             "submitted(..., keep_id=True) keeps that id)"
         )
-    if "vault." in event and _DENIED.search(event) and (policies := _vault_policies(job, alloc.group)):
+    if "vault." in event and DENIED.search(event) and (policies := _vault_policies(job, alloc.group)):
         event += (
             f" (its vault block has policies = {json.dumps(policies)}, which Nomad ignores since 1.10, and before that "
             "with workload identity; set `role` to a Vault role that has these policies)"
@@ -130,7 +142,7 @@ def _explained(cluster: ClusterView, job: Job, alloc: ParsedAllocation, errors: 
         event += f" (since Nomad 2.0.4, the client's docker plugin must list this mode in allowed_modes.{mode[1]})"
     if _UNKNOWN_REGISTRY.search(event) and not unmet(cluster, "embedded"):
         event += " (`nomad-testkit image load` makes an image available to embedded hosts)"
-    return replace(alloc, event=event, hits_embedded_limit=hits_limit)
+    return replace(alloc, event=event, hits_embedded_limit=hits_limit, refusals=refusals)
 
 
 def _vault_policies(job: Job, group: str) -> list[str]:
@@ -141,7 +153,7 @@ def _vault_policies(job: Job, group: str) -> list[str]:
 def _lacks_rights(event: str, job_id: str, *, is_complete: bool) -> bool:
     """Return whether an event looks like a denial that the job would not get under another id."""
     own_path = re.search(rf"(?:nomad\.var|vault)\.\w+\([^()]*/{re.escape(job_id)}[/@)]", event)
-    if _DENIED.search(event):
+    if DENIED.search(event):
         return bool(own_path) or "nomad.var" in event  # a policy may be attached to a job
     return "nomad_job_id" in event or bool(own_path and "Missing: " in event and not is_complete)
 

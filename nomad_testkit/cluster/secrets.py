@@ -154,6 +154,14 @@ class RunSecrets:
         """Whether any of them is for the agents, and not only for the login."""
         return any(name != LOGIN and not name.startswith("ssh-") for name in self.values)
 
+    def note_bootstrap(self, agent: str) -> None:
+        """Record that the run has bootstrapped the ACLs of an agent. Raises OSError."""
+        self.add(f"{agent}-bootstrapped", "yes")
+
+    def has_set_up_acls(self, agent: str) -> bool:
+        """Return whether the run has created or bootstrapped an agent's ACLs, which then lack the team's policies."""
+        return CONSUL_AGENT in self.values or f"{agent}-bootstrapped" in self.values
+
     def environment(self) -> dict[str, str]:
         """Return the variables for the agents' own command lines: paths of files, no secrets.
 

@@ -33,10 +33,14 @@ def judge_failure(last: Outcome, state: JobState, crashes: int, output: TaskOutp
         failure += f" (output {digest(value_of(written))})"
     crash = _last_crash(state, crashes)
     reason = last.reason or why_down(last, state)
+    if last.refusals:
+        crash = ""  # Nomad has given up on the template, and the task has not run
     if crash:
         reason = crash_reason(crash, written)
     extent = max(last.extent, _count_failing(state))
-    return Outcome(FAILS, seen, failures=(failure,), extent=extent, reason=reason, has_crashed=bool(crash))
+    return Outcome(
+        FAILS, seen, failures=(failure,), extent=extent, reason=reason, has_crashed=bool(crash), refusals=last.refusals
+    )
 
 
 def why_down(last: Outcome, state: JobState) -> str:
@@ -66,6 +70,8 @@ def _how_it_fails(last: Outcome, state: JobState) -> str:
     crashed = _crashed(state)
     if crashed:
         return min(value_of(alloc.event, with_numbers=True) for alloc in crashed)
+    if last.refusals:
+        return value_of(f"its template may not read {min(one.dependency for one in last.refusals)}")
     return value_of(last.seen.partition("; ")[0])
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.lookups import commanded_jobs, looked_up_services
+from nomad_testkit.jobs.refusals import VAULT, Refusal
 from nomad_testkit.jobs.services import services_of
+from nomad_testkit.targets.embedded.vault_server import ADDRESS as DEV_VAULT
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -23,6 +26,38 @@ def missing_dependencies(cluster: Cluster, spec: Json, unjudged: Sequence[Json])
     if jobs := commanded_jobs(spec, [one["ID"] for one in unjudged]):
         excuses.append(f"without the job {', '.join(jobs)}, which its commands name")
     return excuses
+
+
+def missing_rights(cluster: Cluster, refusals: Sequence[Refusal], skipped_policies: Sequence[str]) -> list[str]:
+    """Describe why the test has not given a job its usual rights; empty if any refusal is by the team's policies."""
+
+    def excuse(refusal: Refusal) -> str:
+        if not cluster.has("dedicated"):
+            return "as a copy on a connected cluster, which gets no policy"
+        if refusal.server == VAULT:
+            return "with the test's Vault, which does not have your policies" if _uses_dev_vault(cluster) else ""
+        if cluster.secrets and cluster.secrets.has_set_up_acls(refusal.server):
+            return f"with the ACLs that the test has set up in {refusal.server.capitalize()}"
+        if refusal.server == "nomad" and skipped_policies:
+            return f"without the policy in {', '.join(skipped_policies)}, which was not applied"
+        return ""
+
+    excuses = list(dict.fromkeys(map(excuse, refusals)))
+    return excuses if all(excuses) else []
+
+
+def _uses_dev_vault(cluster: Cluster) -> bool:
+    try:
+        vaults = cluster.nomad.agent()["config"].get("Vaults") or ()
+    except AgentApiError:  # then its failure stands
+        return False
+    return any(vault.get("Addr") == DEV_VAULT for vault in vaults)
+
+
+def reads_computed_path(spec: Json, refusals: Sequence[Refusal]) -> bool:
+    """Return whether none of the refused paths is written in the job."""
+    written = json.dumps(spec)
+    return not any(refusal.path in written for refusal in refusals)
 
 
 def _missing_services(cluster: Cluster, spec: Json, unjudged: Sequence[Json]) -> list[str]:

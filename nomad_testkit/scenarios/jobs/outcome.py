@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Literal
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.calls import Page
+    from nomad_testkit.jobs.refusals import Refusal
     from nomad_testkit.scenarios.jobs.pages import Answers
 
 State = Literal["works", "fails", "not judged"]
@@ -50,3 +51,5 @@ class Outcome:
     reason: str = ""
     """Why it has failed, without the states of its allocations; empty if `seen` says no more than that."""
     has_crashed: bool = False
+    refusals: tuple[Refusal, ...] = ()
+    """What its templates may not read, if that has failed its first proof."""

@@ -85,6 +85,8 @@ class Specifications:
         self._jobs = [job for job in jobs if job.spec]
         self._volumes: dict[Specification, Mapping[str, Any]] = {}
         """The host volumes that were created, as Nomad lists them."""
+        self.skipped_policies: list[str] = []
+        """The names of the files whose ACL policies were not applied."""
 
     def apply(self, paths: Sequence[Path]) -> None:
         """Apply those among some job files, directories and globs; the verdict states each that is not applied."""
@@ -108,6 +110,8 @@ class Specifications:
                     why = error.message.strip()
                 if why:
                     substitutions.state(f"the {one.kind} in {one.file.name} is not applied: {why}", logger.warning)
+                if why and one.kind == "ACL policy":
+                    self.skipped_policies.append(one.file.name)
 
     def _apply(self, one: Specification, environment: Mapping[str, str]) -> str:
         """Apply one specification; return why that must not or cannot be done. Raises AgentApiError."""

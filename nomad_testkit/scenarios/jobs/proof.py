@@ -18,6 +18,7 @@ from nomad_testkit.checks.reachability import CloudRules
 from nomad_testkit.checks.scheduling import awaits_scheduler, judge_state
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.errors import AgentApiError, HostError
+from nomad_testkit.jobs.deployments import why_failed
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.redaction import redact
 from nomad_testkit.scenarios.jobs import conclusions, pages, placement, shortfalls
@@ -28,7 +29,7 @@ from nomad_testkit.scenarios.jobs.crashes import Crashes, without_intended_exits
 from nomad_testkit.scenarios.jobs.health import first_unhealthy, instances_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.scenarios.jobs.shortfalls import Shortfall
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 if TYPE_CHECKING:
     from nomad_testkit.cluster.cluster import Cluster
@@ -68,6 +69,8 @@ class Proof:
     """What it has shown so far."""
     done: bool = False
     has_come_up: bool = False
+    has_run: bool = False
+    """Whether any of its tasks has started."""
     _logs: RecentLogs = field(default_factory=RecentLogs)
     _state: JobState | None = None
     _up_since: float | None = None
@@ -126,6 +129,7 @@ class Proof:
         state = explained_state(self.cluster, self.job.nomad, self.job, logs=self._logs)
         allocations = tuple(without_intended_exits(alloc, self.before) for alloc in state.allocations)
         self._state = state = replace(state, allocations=allocations)
+        self.has_run |= any(alloc.running or alloc.complete or alloc.started_at > 0 for alloc in allocations)
         self._shortest_run = min([self._shortest_run, *(one.intended_exits.shortest_run for one in state.running)])
         if self._crashes.note(state, now):
             self._up_since = None
@@ -141,8 +145,18 @@ class Proof:
         elif self._may_run_long and shortfalls.runs_quietly(state, verdict):
             self._runs_on(now)
         else:
-            has_worked, is_embedded = self.before is not None, self.cluster.has("embedded")
-            self._note(shortfalls.judge_absence(state, verdict, has_worked=has_worked, is_embedded=is_embedded), now)
+            self._note(self._why_absent(state, verdict), now)
+
+    def _why_absent(self, state: JobState, verdict: Pending | Broken) -> Shortfall:
+        has_worked, is_embedded = self.before is not None, self.cluster.has("embedded")
+        shortfall = shortfalls.judge_absence(state, verdict, has_worked=has_worked, is_embedded=is_embedded)
+        running = [alloc for alloc in state.running if not (alloc.healthy or alloc.idle or alloc.troubled)]
+        if running and not shortfall.reason and why_failed(state.deployments, state.version):
+            with suppress(AgentApiError):  # the deployment has failed all the same
+                instances = instances_of(self.cluster, self.job, running)
+                if unhealthy := first_unhealthy(self.cluster, self.job, running, instances):
+                    return shortfalls.with_failing_check(shortfall, unhealthy)
+        return shortfall
 
     def _has_started(self, state: JobState, now: float, rules: Callable[[], CloudRules]) -> None:
         """Look further at a job whose allocations all run, or have completed."""
@@ -158,7 +172,13 @@ class Proof:
     def _note(self, shortfall: Shortfall, now: float) -> None:
         """Keep why the job does not work, and since when."""
         was_provided = shortfall.is_lacking and self.provide(shortfall.seen)
-        self.outcome = Outcome(shortfall.state, shortfall.seen, extent=shortfall.extent, reason=shortfall.reason)
+        self.outcome = Outcome(
+            shortfall.state,
+            shortfall.seen,
+            extent=shortfall.extent,
+            reason=shortfall.reason,
+            refusals=shortfall.refusals,
+        )
         if not shortfall.is_up:
             self._up_since = None
         if shortfall.is_given_up:
@@ -234,7 +254,8 @@ class Proof:
             return replace(last, reason=conclusions.why_down(last, state))
         if last.state != FAILS:
             return last
-        if self._state and self.cluster.has("embedded") and (busy := why_too_busy(state, last.seen)):
+        may_be_slow = self._state and self.cluster.has("embedded") and not last.refusals
+        if may_be_slow and (busy := why_too_busy(state, last.seen)):
             return Outcome(NOT_JUDGED, f"{busy}: {last.seen}", is_machine_busy=True)
         output = None
         with suppress(AgentApiError):

@@ -37,6 +37,8 @@ class Row:
     watched: Job | None = None
     """The job of its last proof: itself, or a new run."""
     runs_only_once: bool = False
+    has_run: bool = False
+    """Whether any of its tasks has started."""
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     """What the change has brought."""
@@ -82,6 +84,12 @@ class Row:
         first = last = self.before or Outcome(NOT_JUDGED, "its proof was interrupted")
         if change:
             last = self.after or replace(first, state=NOT_JUDGED)
+        cause = whole = line("; ".join([last.seen, *self.notes, *own.notes]))
+        if not self.has_run:
+            cause = line("; ".join([last.seen, *self.notes, *(note for note in own.notes if note not in own.moves)]))
+        failures = last.failures
+        if last.state == FAILS and not failures and cause != whole:
+            failures = (value_of(whole),)  # acceptances hold it with all notes
         return JobEvent(
             run_id=cluster.run_id,
             job=own.name,
@@ -89,11 +97,11 @@ class Row:
             change=change,
             before=first.state if change else "",
             after=last.state,
-            cause=line("; ".join([last.seen, *self.notes, *own.notes])),
+            cause=cause,
             failed=last.state == FAILS,
             warnings=tuple(map(line, self.warnings if change else own.warnings or ())),
             runs_only_once=self.runs_only_once,
-            failures=last.failures,
+            failures=failures,
             extent=last.extent,
             reason=line(last.reason),
             has_crashed=last.has_crashed,

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.scheduling import why_no_place
 from nomad_testkit.cluster.check import seen_in
+from nomad_testkit.jobs.refusals import VAULT, Refusal
 from nomad_testkit.scenarios.jobs import pages
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, State
 from nomad_testkit.wait import Broken, Pending
@@ -40,6 +41,7 @@ class Shortfall:
     """Whether it needs something that the test may be able to provide."""
     extent: int = 1
     reason: str = ""
+    refusals: tuple[Refusal, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,10 @@ def judge_absence(state: JobState, verdict: Pending | Broken, *, has_worked: boo
     """Judge a job whose allocations do not all run, or have not all completed."""
     seen, is_broken = seen_in(verdict), isinstance(verdict, Broken)
     if not has_worked:  # else the cluster is no excuse
+        if refusals := _refusals(state):
+            # The test's own Vault grants a secret together with its placeholder.
+            is_lacking = any(refusal.server == VAULT for refusal in refusals)
+            return Shortfall(seen, is_stuck=True, is_lacking=is_lacking, reason=str(refusals[0]), refusals=refusals)
         if _is_lacking(state, seen, is_embedded=is_embedded):
             return Shortfall(seen, NOT_JUDGED, is_stuck=True, is_lacking=True)
         if state.is_stopped:
@@ -81,6 +87,12 @@ def judge_absence(state: JobState, verdict: Pending | Broken, *, has_worked: boo
     if is_broken and state.status == "dead" and unfinished(state):
         return Shortfall(seen, is_stuck=True, is_given_up=True)
     return Shortfall(seen, is_stuck=is_broken or _has_failed_for_good(state))
+
+
+def _refusals(state: JobState) -> tuple[Refusal, ...]:
+    """List what the templates of the allocations that are down may not read, each once."""
+    down = [alloc for alloc in unfinished(state) if not alloc.running or alloc.idle]
+    return tuple({refusal.dependency: refusal for alloc in down for refusal in alloc.refusals}.values())
 
 
 def _is_lacking(state: JobState, seen: str, *, is_embedded: bool) -> bool:
@@ -109,6 +121,12 @@ def judge_health(found: Unhealthy) -> Shortfall:
         extent=found.count,
         reason=found.why,
     )
+
+
+def with_failing_check(failed: Shortfall, found: Unhealthy) -> Shortfall:
+    """Add the cause to a failed deployment, of which Nomad says only that a deadline has passed."""
+    seen = f"{failed.seen}; {judge_health(found).seen}"
+    return replace(failed, seen=seen, reason=f"its deployment failed, since {found.why}")
 
 
 def judge_settling(state: JobState, seconds: float, window: float) -> Shortfall | None:

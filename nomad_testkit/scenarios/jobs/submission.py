@@ -44,6 +44,8 @@ class Submission:
     changes: Json = field(default_factory=dict)
     """The fields that differ from the file, so that it fits the test's cluster."""
     notes: list[str] = field(default_factory=list)
+    moves: list[str] = field(default_factory=list)
+    """Those of `notes` that say where it ran, and are wrong if it never did."""
     warnings: tuple[str, ...] | None = None
     """What the servers said about the file; None unless they have accepted it."""
     excuse: str = ""
@@ -100,11 +102,12 @@ class Submission:
         """Move a job from production's region and datacenters to those of the test's cluster."""
         if spec.get("Region") not in (None, "", "global", self.cluster.nomad.agent()["config"]["Region"]):
             self.changes["Region"] = None
-            self.notes.append(f"it ran in the cluster's region, not in {spec['Region']}")
+            self.moves.append(f"it ran in the cluster's region, not in {spec['Region']}")
         wanted = Needs("", tuple(spec.get("Datacenters") or ("*",)))
         if (clients := ready_clients(self.cluster.nomad.nodes())) and not wanted.in_datacenters(clients):
             self.changes["Datacenters"] = ["*"]
-            self.notes.append(f"it ran in any datacenter, since no client is in {', '.join(wanted.datacenters)}")
+            self.moves.append(f"it ran in any datacenter, since no client is in {', '.join(wanted.datacenters)}")
+        self.notes += self.moves
 
     def _shrink(self, spec: Json) -> None:
         """Lower the counts that the test's few clients have no room for, to at most one allocation for each client."""

@@ -16,7 +16,7 @@ from nomad_testkit.events import JobEvent, emit
 from nomad_testkit.jobs.lookups import data_missed_in, data_read_by, looked_up_services
 from nomad_testkit.operations.rollout.blame import blamed
 from nomad_testkit.scenarios.jobs import outages, prerequisites, stopped
-from nomad_testkit.scenarios.jobs.excuses import missing_dependencies
+from nomad_testkit.scenarios.jobs.excuses import missing_dependencies, missing_rights, reads_computed_path
 from nomad_testkit.scenarios.jobs.limits import exceeded_limits
 from nomad_testkit.scenarios.jobs.markers import Markers
 from nomad_testkit.scenarios.jobs.options import JobOptions
@@ -204,12 +204,18 @@ class ProvedJobs:
             if state != FAILS:
                 row.notes.append(f"it has a placeholder for {placeholders}")
         missing = missing_dependencies(self._cluster, spec, unjudged) if state == FAILS else []
+        if refusals := row.before.refusals:
+            # Neither a lower count nor an absent service causes a refusal, but a made-up value in its path may.
+            excuses = excuses if reads_computed_path(spec, refusals) else []
+            missing = missing_rights(self._cluster, refusals, self._specifications.skipped_policies)
         excuses += missing
-        if state == FAILS and excuses:
+        is_excused = state == FAILS and bool(excuses)
+        if is_excused:
             reason = ", ".join([row.before.reason or seen, *missing])
-            seen = f"{' and '.join(excuses)}, {seen}"
-            row.before = Outcome(NOT_JUDGED, seen, reason=reason, has_crashed=row.before.has_crashed)
-        elif state == NOT_JUDGED and self._cluster.has("dedicated") and (remedy := self._data.remedy(spec, seen)):
+            excused = f"{' and '.join(excuses)}, {seen}"
+            row.before = Outcome(NOT_JUDGED, excused, reason=reason, has_crashed=row.before.has_crashed)
+        may_lack_data = state == NOT_JUDGED or (is_excused and refusals)
+        if may_lack_data and self._cluster.has("dedicated") and (remedy := self._data.remedy(spec, seen)):
             row.notes.insert(0, remedy)
         key = self._cluster.run_id, row.submission.name
         _FAILED.pop(key, None)
@@ -231,6 +237,8 @@ class ProvedJobs:
         if proofs:
             logger.info("jobs: proving %s", ", ".join(row.submission.name for row, _ in proofs))
             prove(self._cluster, [proof for _, proof in proofs], self._within, self._cancelled.is_set)
+        for row, proof in proofs:
+            row.has_run = row.has_run or proof.has_run
         yield from ((row, proof.conclusion()) for row, proof in proofs if proof.done or not self._cancelled.is_set())
 
     def _proof(self, row: Row, job: Job) -> Proof:

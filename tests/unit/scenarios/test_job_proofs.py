@@ -13,6 +13,8 @@ from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState
 from nomad_testkit.checks.service_health import ServiceInstance
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
+from nomad_testkit.jobs.deployments import Deployment
+from nomad_testkit.results.of_events import of_job
 from nomad_testkit.scenarios.jobs import (
     conclusions,
     health,
@@ -30,8 +32,9 @@ from nomad_testkit.scenarios.jobs import (
 from nomad_testkit.scenarios.jobs.crashes import Crashes
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
+from nomad_testkit.scenarios.jobs.rows import Row
 from nomad_testkit.scenarios.jobs.sources import JobFile
-from nomad_testkit.wait import Deadline, Ok, Pending
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
 PAST = Deadline(0)
 
@@ -222,3 +225,25 @@ def test_an_abandoned_change_names_the_jobs_that_it_could_not_judge(fake: Any) -
 
 def test_a_batch_job_that_cannot_go_on_does_not_run_quietly() -> None:
     assert not shortfalls.runs_quietly(JobState("running"), Pending("it waits"))
+
+
+@pytest.mark.parametrize(
+    ("check", "reason"), [("critical", "its deployment failed, since check 'up' is critical"), ("passing", "")]
+)
+def test_a_deployment_that_has_missed_its_deadline_names_the_failing_check(check: str, reason: str) -> None:
+    failed = {"deployments": (Deployment("d", "failed", "Failed due to progress deadline"),)}
+    watched = Watched().look(check=check, state=failed, verdict=Broken("is not deployed"))
+    _, (failure,) = watched.shows("a deadline", FAILS, "is not deployed", over_in=10)
+    assert failure.cause.startswith(f"job web fails: {reason or 'is not deployed'}")
+    assert failure.values == ("on this cluster: is not deployed (count <1 +0%>)",)
+
+
+@pytest.mark.parametrize("status", ["running", "pending", None])
+def test_only_a_job_that_has_run_is_said_to_have_run_elsewhere(status: str | None) -> None:
+    allocations = [replace(ALLOC, status=status)] if status else []
+    has_run = Watched().look(allocations=allocations, verdict=Pending("it waits")).proof.has_run
+    moves = ["it ran in any datacenter"]
+    submission = stub(name="web", source=None, notes=moves, moves=moves, warnings=())
+    event = Row(submission, Outcome(FAILS, "it fails"), has_run=has_run).event(stub(run_id="nt-1", names={}), "")
+    assert ("datacenter" in event.cause) == (status == "running")
+    assert of_job(event)[0].sentences == ("on this cluster: it fails; it ran in any datacenter",)
