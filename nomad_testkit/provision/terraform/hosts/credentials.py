@@ -21,7 +21,7 @@ from nomad_testkit.errors import DeployError, HostError
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.base import Waiting
 from nomad_testkit.provision.terraform.hosts.credential_sources import OPTION, NotThere, Sources, tokens_in
-from nomad_testkit.provision.terraform.hosts.tokens import NAMED_SECONDS, TokenSearch
+from nomad_testkit.provision.terraform.hosts.tokens import BOOTSTRAP_OPTION, NAMED_SECONDS, TokenSearch
 from nomad_testkit.provision.terraform.state import Applied
 from nomad_testkit.redaction.formats import KEY_LABEL
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
@@ -65,6 +65,8 @@ def await_credentials(cluster: Cluster, applied: Applied, readiness: Waiting, co
             token = readiness.phase(f"{product} token", search)
             if token.value:
                 secrets.add(CONSUL_MANAGEMENT if agent == "consul" else NOMAD_MANAGEMENT, token.value)
+                if token.source == BOOTSTRAP_OPTION:
+                    secrets.note_bootstrap(agent)
                 less = f"; it is no management token, so checks may fail: name one with {OPTION} {agent}_token=..."
                 context.progress(f"{product} has ACLs: token from {token.source}{'' if token.manages else less}")
                 _adopt(cluster)
