@@ -41,6 +41,10 @@ from nomad_testkit.baseline.sources.agents import VERSION, respelled
 from nomad_testkit.baseline.sources.findings import finding_value, is_new, known_as, rule_of
 from nomad_testkit.baseline.views.alignment import aligned
 from nomad_testkit.baseline.views.comparison import compare_view
+from nomad_testkit.redaction import HIDDEN
+
+_UNNAMED_TIMER = re.compile(rf"({re.escape(HIDDEN)}|run-(r[0-9a-f]{8}\w*|[up]\d[\w<>-]*)\.service) on ")
+"""How releases 0.8 and 0.9 recorded the transient timer of Instance Connect, whose random name is mostly masked."""
 
 
 @dataclass(frozen=True)
@@ -198,6 +202,8 @@ def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value,
         return
     if kind in (TIMERS, REACH) and not (section in old.sections and section in new.sections):
         return
+    if kind == TIMERS:
+        before = {key: value for key, value in before.items() if key in now or not _UNNAMED_TIMER.match(key)}
     if kind == FINDINGS:
         before, now = _under_common_keys(before, now)
     if kind == CONFIG:

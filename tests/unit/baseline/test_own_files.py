@@ -5,14 +5,18 @@ from __future__ import annotations
 import base64
 import json
 import re
+import subprocess
 from typing import Any
 
 import pytest
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.losses import is_loss
-from nomad_testkit.baseline.record import FILES, REACH, TIMERS, Record
+from nomad_testkit.baseline.record import FILES, REACH, SUCCEEDS, SUITES, TIMERS, Group, Record
 from nomad_testkit.baseline.views.files import files_of
+from nomad_testkit.baseline.wording import general, safe_key
+from nomad_testkit.files.scripts import script
+from nomad_testkit.scenarios import timers
 from nomad_testkit.scenarios.timers import how_it_ended
 
 TOOL, SCRIPT = "/usr/local/bin/tool", "#!/bin/sh\necho a\necho b\n"
@@ -113,3 +117,31 @@ def test_timers(old: int, new: int, lost: bool) -> None:
 @pytest.mark.parametrize(("old", "new", "lost"), [(True, False, True), (True, None, False), (False, True, False)])
 def test_a_port_of_a_job_has_to_stay_reachable(old: Any, new: Any, lost: bool) -> None:
     assert is_loss(REACH, "http", old, new) == lost
+
+
+@pytest.mark.parametrize(
+    ("service", "is_listed"),
+    [("run-r0123456789abcdef0123456789abcdef", False), ("run-u12", False), ("run-parts", True), ("backup", True)],
+)
+def test_a_stored_timer_without_a_name_is_not_gone(service: str, is_listed: bool) -> None:
+    stored = {f"{safe_key(general(f'{service}.service'))} on clients": SUCCEEDS}
+    found = compare(Record({SUITES: Group({TIMERS: stored})}), Record({SUITES: Group({TIMERS: {}})}))
+    assert bool(found.differences) == is_listed
+
+
+def test_only_a_timer_that_systemd_has_named_is_left_out() -> None:
+    programs = {
+        "systemctl": """case "$*" in
+            list-units*) printf '%s.timer loaded\\n' run-r0a1b run-backup named ;;
+            *Transient*run-backup*) echo Transient=no ;;
+            *Transient*) echo Transient=yes ;;
+            *) echo "Unit=${4%.timer}.service" ;;
+        esac""",
+        "dpkg": "false",
+        "rpm": "false",
+    }
+    text = "".join(f"{name}() {{ {body}; }}\n" for name, body in programs.items()) + script(
+        timers.__file__, "timers.sh"
+    )
+    found = subprocess.run(["sh", "-c", text], capture_output=True, text=True, check=True).stdout
+    assert found.split() == ["run-backup.service", "named.service"]
