@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+from nomad_testkit.cluster.groups import group_in
 from nomad_testkit.errors import stable
 from nomad_testkit.results.result import DEFECT, Result
-from nomad_testkit.words import short_list
+from nomad_testkit.words import in_a_row, short_list
 
 _WHAT_FAILS = {
     r"(?:agent|unit)-failed: (?P<name>\S+): (?P<reason>.+)": "{name} fails",
@@ -16,6 +17,7 @@ _WHAT_FAILS = {
 }
 """By the subject of a defect."""
 _HOST_ID = re.compile(r"(?<=\d) \(i-[0-9a-f]{8,17}\b[^()]*\)")
+_NAMED_HOST = re.compile(r"(?!i-[0-9a-f]{8}).+-\d+")
 _EARLY = 80
 """A cause that begins within so many characters is read at a glance."""
 
@@ -26,9 +28,16 @@ def cause_first(sentence: str, results: Sequence[Result]) -> str:
     for defect in (one for one in results[:1] if one.kind == DEFECT):
         for pattern, what in _WHAT_FAILS.items():
             if found := re.fullmatch(pattern, defect.subject):
-                hosts = f" on {short_list(defect.hosts, 2)}" if defect.hosts else ""
+                hosts = f" on {_where(defect.hosts)}" if defect.hosts else ""
                 return _reordered(sentence, what.format_map(found.groupdict()) + hosts, found["reason"])
     return sentence
+
+
+def _where(hosts: Sequence[str]) -> str:
+    """Name one host, or the groups of several: a night has two clusters, whose hosts have the same names."""
+    if len(hosts) > 1 and all(map(_NAMED_HOST.fullmatch, hosts)):
+        return in_a_row(sorted(set(map(group_in, hosts))))
+    return short_list(hosts, 2)
 
 
 def _reordered(sentence: str, what: str, reason: str) -> str:

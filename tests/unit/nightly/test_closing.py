@@ -266,6 +266,15 @@ def test_a_failure_begins_with_its_cause(reason: str, start: str) -> None:
     assert closing_lines(night_with(failure))[2].startswith(f"failure: {start}")
 
 
+@pytest.mark.parametrize(
+    ("hosts", "where"),
+    [(("clients-1", "clients-0", "servers-0"), "clients and servers"), (("i-12345678", "a-0"), "i-12345678, a-0")],
+)
+def test_several_failed_hosts_are_named_by_their_groups(hosts: tuple[str, ...], where: str) -> None:
+    failure = replace(defect("agent-failed: nomad: status 9/KILL", "nomad.service is failed"), hosts=hosts)
+    assert closing_lines(night_with(failure))[2].startswith(f"failure: nomad fails on {where} (")
+
+
 def test_a_failure_fits_into_two_rows() -> None:
     failures = [defect(name, f"{name}{'x' * 400}") for name in "abcdef"]
     assert max(map(len, closing_lines(night_with(*failures)))) <= 240
