@@ -43,6 +43,7 @@ _WIDTH = 220
 _JOURNAL = re.compile(r"^(?P<at>\d{4}-\d\d-\d\dT\S+) \S+ (?P<by>[^\s\[:]+)\S* (?P<text>.*)$")
 """A line of `journalctl -o short-iso-precise`."""
 _FILE_TITLE = re.compile(r"^==> /.*, written at (\d+\.\d+) <==$", re.MULTILINE)
+_INSTANCE = re.compile(r"\bi-[0-9a-f]{8,17}\b")
 _COUNTER = re.compile(r"counter is at \d+")
 _ID = re.compile(r"\b[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|\b[0-9a-f]{8}\b")
 _UNIT = re.compile(r"exited|[Ff]ailed|Stopp|Started|restart job")
@@ -95,7 +96,9 @@ def section(folder: Path, error: BaseException, window: Window, *, with_verdict:
     """
     text = redact(full_message(error))
     parts = [_verdict(error, text)] if with_verdict else []
-    for look in (partial(_logs, quiet=not isinstance(error, TestkitError)), _jobs):
+    # Our own probes send most of the requests that fail during a deployment.
+    logs = partial(_logs, quiet=not isinstance(error, TestkitError), with_requests=not evidence_of(error))
+    for look in (logs, _jobs):
         try:
             parts += look(folder, text, window)
         except Exception as problem:  # it must not hide the failure
@@ -132,18 +135,20 @@ def _verdict(error: BaseException, text: str) -> str:
     return _block(f"verdict: {name}{lines[0] if lines else '(it says nothing)'}", lines[1:])
 
 
-def _logs(folder: Path, text: str, window: Window, *, quiet: bool) -> Iterable[str]:
+def _logs(folder: Path, text: str, window: Window, *, quiet: bool, with_requests: bool) -> Iterable[str]:
     """Yield what hosts logged; with `quiet`, skip hosts without warnings, which a plain assert may name."""
     places = _places(folder)
     hosts = {place: at for place in places if (at := place.named_in(text)) is not None}
     if len(hosts) > MOST_HOSTS:
         yield f"the verdict names {len(hosts)} hosts; the first {MOST_HOSTS} of them:"
     chosen = sorted(hosts, key=lambda place: hosts[place])[:MOST_HOSTS]
-    worst = {place: _warnings(folder, place, window) for place in (chosen or places)}
+    worst = {place: _warnings(folder, place, window, with_requests=with_requests) for place in (chosen or places)}
     if not chosen:
-        # It names none, so choose those with the most warnings.
+        # It names none of them, so choose those with the most warnings.
         chosen = sorted((place for place in places if worst[place]), key=lambda place: -len(worst[place]))[:MOST_HOSTS]
-        if places and not chosen:
+        if places and (gone := dict.fromkeys(_INSTANCE.findall(text))):
+            yield f"no logs were collected from {', '.join(gone)}, which the cluster no longer has"
+        elif places and not chosen:
             yield "no host's agents logged a warning or an error while the test ran"
     for place in chosen:
         lines = worst[place]
@@ -169,7 +174,7 @@ class _Line(NamedTuple):
     fatal: bool
 
 
-def _warnings(folder: Path, place: EvidenceHost, window: Window) -> list[_Line]:
+def _warnings(folder: Path, place: EvidenceHost, window: Window, *, with_requests: bool) -> list[_Line]:
     """Read the warnings and errors of a host's agents, sorted by time, each repeated message once.
 
     An agent that restarts repeats a message for each of its allocations, which must not displace why it ended.
@@ -177,6 +182,8 @@ def _warnings(folder: Path, place: EvidenceHost, window: Window) -> list[_Line]:
     found: dict[tuple[str, str, bool], tuple[Message, int]] = {}
     for agent in AGENTS:
         for message, of_systemd in _logged(folder / place.folder, agent):
+            if message.is_of_a_request and not with_requests:
+                continue
             if window.has(message.at) and (_UNIT.search(message.text) if of_systemd else message.is_notable):
                 key = (agent, _ID.sub("", _COUNTER.sub("", message.text)), of_systemd)
                 found[key] = (message, found[key][1] + 1 if key in found else 1)

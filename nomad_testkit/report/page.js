@@ -28,5 +28,5 @@ for (const command of navigator.clipboard ? document.querySelectorAll(".command"
     await navigator.clipboard.writeText(command.textContent);
     button.textContent = "Copied";
   });
-  command.previousElementSibling.append(" ", button);
+  command.after(button);
 }

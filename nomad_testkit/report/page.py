@@ -7,7 +7,7 @@ import hashlib
 import os
 import re
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
@@ -118,11 +118,18 @@ def render(report: RunReport, folder: Path, closing: Closing | None = None) -> s
         causes=causes.causes(report),
         command=lambda test: causes.command(report, test),
         excerpt=causes.excerpt,
+        deployments_first=lambda tests: _deployments_first(tests, report),
         traceback=causes.traceback,
         faults=[(test, fault) for test in report.tests for fault in test.faults],
         findings=findings(report),
         jobs=job_matrix(report.jobs, titles(report)),
     )
+
+
+def _deployments_first(tests: Iterable[TestRecord], report: RunReport) -> list[TestRecord]:
+    """A failed deployment keeps the logs of its broken hosts, whereas a rollout terminates such a host."""
+    deploying = {cluster.failed_in for cluster in report.clusters if cluster.outcome == "failed"}
+    return sorted(tests, key=lambda test: test.nodeid not in deploying)
 
 
 def _is_cluster(run: ClusterRecord, report: RunReport) -> bool:
@@ -266,12 +273,16 @@ def evidence_files(place: Path, folder: Path) -> Evidence:
 
     paths = sorted(path for path in place.rglob("*") if path.is_file()) if place.is_dir() else []
     files = tuple((str(path.relative_to(place)), _link(path, folder)) for path in paths[:_MOST_FILES])
-    return Evidence(os.path.relpath(place, folder), _link(place, folder) + "/", files, max(0, len(paths) - _MOST_FILES))
+    return Evidence(_relative(place, folder), _link(place, folder) + "/", files, max(0, len(paths) - _MOST_FILES))
+
+
+def _relative(path: Path, folder: Path) -> str:
+    return os.path.relpath(users_path(path), users_path(folder))
 
 
 def _link(path: Path, folder: Path) -> str:
     # The dots keep a name from looking like the scheme of a URL.
-    relative = os.path.relpath(users_path(path), users_path(folder))
+    relative = _relative(path, folder)
     return quote(relative if relative.startswith("..") else f"./{relative}")
 
 

@@ -183,6 +183,7 @@ def test_a_host_and_a_test_are_found_by_keyboard(opened: OpenPage) -> None:
 
 def test_the_command_that_runs_a_test_again_is_copied(opened: OpenPage) -> None:
     with opened("red night", permissions=["clipboard-read", "clipboard-write"]) as page:
+        page.get_by_text("The command that runs it again").first.click()
         page.get_by_role("button", name="Copy").first.click()
         page.get_by_role("button", name="Copied").wait_for()
         copied = page.evaluate("navigator.clipboard.readText()")

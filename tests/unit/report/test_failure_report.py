@@ -236,3 +236,18 @@ def test_damaged_evidence_hides_nothing(evidence: Evidence, damage: str) -> None
     text = evidence.section(CheckFailed(VERDICT))
     assert text.startswith("verdict: 1 of 1 checks failed")
     assert text.endswith(f"evidence: {evidence.folder}\nsome evidence is missing, see incomplete.txt there")
+
+
+def test_a_host_that_is_gone_is_not_said_to_have_logged_nothing(evidence: Evidence) -> None:
+    evidence.host(1, "clients")
+    text = evidence.section(CheckFailed("clients-1 (i-0a1b2c3d4e, 127.31.0.9): nomad.service is failed"))
+    assert "no logs were collected from i-0a1b2c3d4e, which the cluster no longer has" in text
+    assert "no host's agents logged" not in text
+
+
+def test_a_failed_deployment_quotes_no_failed_request(evidence: Evidence) -> None:
+    evidence.host(1, "servers", consul=[line(1, '[ERROR] agent.http: Request error: error="ACL not found"')])
+    error = WaitTimeout("no leader on i-1")
+    assert "ACL not found" in evidence.section(error)
+    note_evidence(error, RunEvidence("nt-1", str(evidence.folder)))
+    assert "ACL not found" not in evidence.section(error)
