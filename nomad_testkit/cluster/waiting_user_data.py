@@ -8,7 +8,7 @@ from __future__ import annotations
 import ipaddress
 import re
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import pairwise
@@ -17,30 +17,24 @@ from nomad_testkit.agents.installation import Installation, survey
 from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.cluster.agent_logs import last_messages
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.cluster.host_watch import CLOUD_INIT_LOG, USER_DATA_LOG, USER_DATA_UNIT, own_lines
+from nomad_testkit.cluster.host_watch import USER_DATA_UNIT
 from nomad_testkit.cluster.log_lines import VARYING, Message, errors_in
 from nomad_testkit.cluster.state import ask_within
+from nomad_testkit.cluster.user_data_position import position, position_script
 from nomad_testkit.errors import HostError
-from nomad_testkit.files.scripts import script, sections, with_functions, with_variables
-from nomad_testkit.redaction import HIDDEN
-from nomad_testkit.redaction.safe_code import masked_code, words_in
+from nomad_testkit.files.scripts import sections
 from nomad_testkit.wait import REMINDER_SECONDS, Clock
-from nomad_testkit.words import cut_end, cut_middle
 
-SCRIPTS = "/var/lib/cloud/instance/scripts"
-"""Where cloud-init puts the scripts of the user data, and the commands of `runcmd`."""
 FIRST_LOOK_SECONDS = REMINDER_SECONDS - 1
 """Just before the first line of a wait. Most boots are over by then, and pay nothing."""
 LOOK_SECONDS = 20.0
 _BOUND_SECONDS = 10.0
-_SAMPLES = 120
-"""They cover a pause of two seconds between two attempts."""
 _ALIKE = 60
 """Messages are the same if so many characters are; the rest lists the servers that were tried."""
 _LAST_TURNS = 10
 """An attempt may log a message once for each server, so the pause between attempts is not always the last one."""
 _JOINING = re.compile(r"(?i)join|discover|memberlist|serf|requestVote|leader|no (known )?(consul )?servers")
-_COMMAND_WIDTH, _OUTPUT_WIDTH, _ERROR_WIDTH = 200, 160, 240
+_ERROR_WIDTH = 240
 
 
 class WaitingUserData:
@@ -89,47 +83,6 @@ def describe(host: Host) -> list[str]:
         if agent.pid and (error := joining_error(last_messages(host, name), now)):
             clauses.append(f"{name.capitalize()} logs: {error}")
     return clauses
-
-
-def position_script() -> str:
-    """Return the script whose sections `position` reads."""
-    text = with_functions(script(__file__, "waiting_user_data.sh"), own_lines=own_lines('"$1"'))
-    return with_variables(text, scripts=SCRIPTS, logs=f"{USER_DATA_LOG} {CLOUD_INIT_LOG}", samples=_SAMPLES)
-
-
-def position(found: Mapping[str, str]) -> list[str]:
-    """Return a clause for the command in which the user data waits, and one for its last output."""
-    process = _process(found.get("process", ""), found.get("words", "").split())
-    if statement := _statement(found.get("statement", "")):
-        where = f"the user data waits in `{statement}` (line {found['line']} of {found['script'].rpartition('/')[2]})"
-        if process and not words_in(process) <= words_in(statement):
-            where += f", which runs `{process}`"
-    elif process:
-        where = f"the user data waits in `{process}`"
-    else:
-        where = "cloud-init runs, but no script of the user data"
-    if output := _printable(masked_code(found.get("output", ""))):
-        return [where, f"its last output: {cut_middle(output, _OUTPUT_WIDTH)!r}"]
-    return [where, "it has no output"]
-
-
-def _statement(text: str) -> str:
-    """Put a command of a script on one line, without comments and here-documents, which hold files and their keys."""
-    code, has_document, _ = text.partition("<<")
-    lines = [line.removesuffix("\\") for line in masked_code(code).splitlines() if not line.lstrip().startswith("#")]
-    return cut_end(_printable(" ".join(lines)) + (" ..." if has_document else ""), _COMMAND_WIDTH)
-
-
-def _process(command: str, written: Collection[str]) -> str:
-    """Hide each argument that the user data does not spell out: it may be a secret that the host has fetched."""
-    program, _, arguments = command.partition(" ")
-    masked = masked_code(f"{program} {arguments}", {*written, *words_in(program)}.__contains__)
-    hidden = re.escape(HIDDEN)
-    return cut_end(re.sub(rf"{hidden}( {hidden})+", HIDDEN, _printable(masked)), _COMMAND_WIDTH)
-
-
-def _printable(text: str) -> str:
-    return "".join(filter(str.isprintable, " ".join(text.split()))).replace("`", "'")
 
 
 def _off_loopback(installation: Installation) -> Iterator[str]:

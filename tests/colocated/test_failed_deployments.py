@@ -178,6 +178,13 @@ def test_each_host_says_where_it_is(case: str, stuck: Stuck, variant: Variant) -
     assert len(said.splitlines()) <= 3 * 12 + 2, said
 
 
+@pytest.mark.extensive
+def test_user_data_that_waits_shows_its_command(stuck: Stuck, variant: Variant) -> None:
+    loop = "until curl -fs http://127.0.0.1:8500/v1/status/leader >/dev/null; do sleep 2; done"
+    said = stuck(variant(first=f"echo waiting for Consul\n{loop}"), ["waiting for Consul"])
+    assert f"on servers-0, the user data waits in `{loop}` (line " in said.splitlines()[0], said
+
+
 def test_an_image_that_does_not_exist(deploy: Deploy, variant: Variant) -> None:
     assert "ami-0123456789abcdef0" in failure(deploy, variant(ami_id="ami-0123456789abcdef0"), DeployError)
 

@@ -157,6 +157,8 @@ def test_a_bootstrapped_cluster_with_mutual_tls_answers_this_and_other_processes
         for one in (cluster, other):
             assert one.nomad.get("/v1/acl/token/self")["Type"] == "management"
             assert one.consul.agent()["Config"]["Server"]
+            assert one.secrets
+            assert (one.secrets.has_set_up_acls("nomad"), one.secrets.has_set_up_acls("consul")) == (True, False)
     environment = shell_environment(description, region="us-east-1")
     assert bootstrapped.token not in json.dumps(description) + str(environment) + redact(f"x {bootstrapped.token} x")
     assert all(path.stat().st_mode & 0o077 == 0 for path in Path(description["secrets_path"]).iterdir())

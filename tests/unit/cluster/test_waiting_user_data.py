@@ -13,9 +13,10 @@ from eventually import eventually
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.installation import Installation
-from nomad_testkit.cluster import waiting_user_data
+from nomad_testkit.cluster import user_data_position, waiting_user_data
 from nomad_testkit.cluster.log_lines import errors_in, messages, parse
-from nomad_testkit.cluster.waiting_user_data import WaitingUserData, describe, joining_error, position, position_script
+from nomad_testkit.cluster.user_data_position import position, position_script
+from nomad_testkit.cluster.waiting_user_data import WaitingUserData, describe, joining_error
 from nomad_testkit.errors import HostError
 from nomad_testkit.files.scripts import sections
 
@@ -36,7 +37,7 @@ def waits(tmp_path: Path, fake: Any) -> Iterator[Waits]:
     """Give a function that starts user data, and describes it once that has printed "begun" and runs a program."""
     scripts, log = tmp_path / "scripts", tmp_path / "output.log"
     scripts.mkdir()
-    fake(waiting_user_data, SCRIPTS=str(scripts), USER_DATA_LOG=str(tmp_path / "none"), CLOUD_INIT_LOG=str(log))
+    fake(user_data_position, SCRIPTS=str(scripts), USER_DATA_LOG=str(tmp_path / "none"), CLOUD_INIT_LOG=str(log))
     started: list[subprocess.Popen[bytes]] = []
 
     def look() -> dict[str, str]:
@@ -48,7 +49,7 @@ def waits(tmp_path: Path, fake: Any) -> Iterator[Waits]:
             command = [text.partition("\n")[0].removeprefix("#!"), str(file)]
             started.append(subprocess.Popen(command, stdout=output, stderr=output, start_new_session=True))
         eventually("its output", lambda: "begun" in log.read_text())
-        eventually("its next program", look, lambda found: found.get("process", "cat").split()[:1] not in ([], ["cat"]))
+        eventually("its next program", look, lambda found: "process" in found)
         return "; ".join(position(look()))
 
     yield start
@@ -60,7 +61,7 @@ def waits(tmp_path: Path, fake: Any) -> Iterator[Waits]:
 def test_a_loop_is_quoted_although_it_only_sleeps(waits: Waits) -> None:
     loop = f"until false -H 'X-Key: {TOKEN}' \\\n  http://127.0.0.1:8500 >/dev/null; do\n  # Again.\n  sleep 600\ndone"
     assert waits(f"#!/bin/bash\n{BEFORE}{loop}\necho never\n") == (
-        "the user data waits in `until false -H 'X-Key: (hidden)' http://127.0.0.1:8500 >/dev/null; do sleep 600 done` "
+        "the user data waits in `until false -H 'X-Key: (hidden)' http://127.0.0.1:8500 >/dev/null; do sleep 600; done` "
         "(line 7 of part-001); its last output: 'begun'"
     )
 
@@ -75,10 +76,33 @@ def test_a_program_shows_no_argument_that_the_script_has_fetched(waits: Waits, s
     assert f"waits in {where} -qf /dev/null (hidden)`" in said
 
 
+LOOP = "while true; do sleep 600; done"
+BLOCK = "echo begun\n" + ":\n" * 9
+
+
+@pytest.mark.parametrize(
+    ("text", "where"),
+    [
+        (f"#!/bin/bash\n{{\n{BLOCK}{LOOP}\n}} 2>&1 | cat\n{LOOP}\n", f"`{LOOP}` (line 13 of part-001);"),
+        (f"#!/bin/dash\nmain() {{\n{BLOCK}{LOOP}\nsleep 6\n}}\nmain\n", f"`{LOOP}` (line 13 of part-001);"),
+        (f"#!/bin/bash\n{{\n{BLOCK}{LOOP}\n{LOOP}\n}}\n", "`sleep 600` (lines 2 to 15 of part-001);"),
+        (f"#!/bin/dash\necho begun\nsh -c 'sleep 6''00; :'\n{LOOP}\n", "`sh -c sleep 600; :`;"),
+    ],
+    ids=["logged by a pipe", "in a function", "one of two", "another program's pause"],
+)
+def test_a_loop_within_a_block_is_found_by_its_pause(waits: Waits, text: str, where: str) -> None:
+    assert f"the user data waits in {where}" in waits(text)
+
+
 def test_neither_a_here_document_nor_a_token_in_the_output_is_shown() -> None:
-    found = {"script": "/a/runcmd", "line": "3", "statement": "login <<END\nswordfish\nEND", "output": f"+ use {TOKEN}"}
+    found = {
+        "script": "/a/runcmd",
+        "lines": "2 4",
+        "text": "#!/bin/bash\nlogin <<END\nswordfish\nEND",
+        "output": f"+ use {TOKEN}",
+    }
     assert position(found) == [
-        "the user data waits in `login ...` (line 3 of runcmd)",
+        "the user data waits in `login ...` (line 2 of runcmd)",
         "its last output: '+ use (hidden)'",
     ]
     assert position({}) == ["cloud-init runs, but no script of the user data", "it has no output"]
