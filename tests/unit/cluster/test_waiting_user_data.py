@@ -61,8 +61,8 @@ def waits(tmp_path: Path, fake: Any) -> Iterator[Waits]:
 def test_a_loop_is_quoted_although_it_only_sleeps(waits: Waits) -> None:
     loop = f"until false -H 'X-Key: {TOKEN}' \\\n  http://127.0.0.1:8500 >/dev/null; do\n  # Again.\n  sleep 600\ndone"
     assert waits(f"#!/bin/bash\n{BEFORE}{loop}\necho never\n") == (
-        "the user data waits in `until false -H 'X-Key: (hidden)' http://127.0.0.1:8500 >/dev/null; do sleep 600; done` "
-        "(line 7 of part-001); its last output: 'begun'"
+        "the user data waits in `until false -H 'X-Key: (hidden)' http://127.0.0.1:8500 >/dev/null; do sleep 600; done`"
+        " (line 7 of part-001); its last output: 'begun'"
     )
 
 
