@@ -9,7 +9,6 @@ from contextlib import contextmanager
 
 from nomad_testkit.deployment.progress import LiveProgress
 from nomad_testkit.redaction import redact
-from nomad_testkit.report.clauses import bounded
 
 _WAITS = "nomad_testkit.wait"
 _LOGGERS = (
@@ -39,7 +38,7 @@ class _Shown(logging.Handler):
             self._progress(text)
         # Other threads watch hosts or send traffic; their waits do not hold up the caller.
         elif record.thread == threading.main_thread().ident and self._progress.silent_seconds >= SILENT_SECONDS:
-            self._progress(bounded(" ".join(text.split())))
+            self._progress(text.partition("\n")[0])
 
     def close(self) -> None:
         self.acquire()  # another thread must not suspend capturing while pytest does

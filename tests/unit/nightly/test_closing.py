@@ -329,6 +329,15 @@ def test_no_edit_of_the_team_is_pushed_off_the_screen() -> None:
     assert changed[-1] == "changed: 28 more, which the report has"
 
 
+@pytest.mark.parametrize(
+    ("hosts", "where"),
+    [(("clients-1", "clients-0", "servers-0"), "clients and servers"), (("i-12345678", "a-0"), "i-12345678, a-0")],
+)
+def test_several_failed_hosts_are_named_by_their_groups(hosts: tuple[str, ...], where: str) -> None:
+    failure = replace(defect("agent-failed: nomad: status 9/KILL", "nomad.service is failed"), hosts=hosts)
+    assert closing_lines(night_with(failure))[2].startswith(f"failure: nomad fails on {where} (")
+
+
 def test_a_night_may_pass_without_a_build_or_a_test(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Night, "passed", True)
     monkeypatch.delenv("GITHUB_ACTIONS", raising=False)
