@@ -38,10 +38,10 @@ _UNCONFIGURED = (
 )
 
 
-def run_night(request: Request, progress: Progress) -> Night:
+def run_night(request: Request, progress: Progress, screen: Screen | None = None) -> Night:
     """Run a night and write its outputs, however it ends. An error or Ctrl-C ends it, and is recorded in its step."""
     night = Night(ExampleRun(request, Places.without_settings(request)))
-    screen = Screen(progress, verbose=request.verbose)
+    screen = screen or Screen(progress, verbose=request.verbose)
     mode = _mode_of(request)(night, screen)
     with screen.kept_alive(), night.resources:
         try:

@@ -14,6 +14,7 @@ import sys
 import tempfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Review
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.request import LOG, Places, Request
+from nomad_testkit.nightly.review.base_steps import show_sent
 from nomad_testkit.nightly.review.remembering import version_of
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
@@ -109,11 +111,16 @@ def run_base_night(review: Review, first: ExampleRun, checkout: Path, amis: Mapp
 
 def run_task(task: Task, screen: Screen) -> None:
     """Run a task in another process. After Ctrl-C, wait for its clean-up and raise it."""
-    with tempfile.TemporaryFile() as file, followed(whole_lines(screen.output)) as output:
+    with (
+        tempfile.TemporaryFile() as file,
+        followed(whole_lines(screen.output)) as output,
+        followed(whole_lines(partial(show_sent, screen))) as steps,
+    ):
         pickle.dump(task, file)
         file.seek(0)
-        command = [sys.executable, "-P", "-m", "nomad_testkit.nightly.review.base_process", str(file.fileno())]
-        if run_child(command, log=output.file, follow=[output], inherited=[file.fileno()]).interrupted:
+        descriptors = [str(file.fileno()), str(steps.file.fileno())]
+        command = [sys.executable, "-P", "-m", "nomad_testkit.nightly.review.base_process", *descriptors]
+        if run_child(command, log=output.file, follow=[output, steps], inherited=[file.fileno()]).interrupted:
             raise KeyboardInterrupt
 
 
