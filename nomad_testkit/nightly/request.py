@@ -22,6 +22,17 @@ _NAME = re.compile(r"[\w .:/=+@-]{1,128}")
 
 
 @dataclass(frozen=True)
+class Repetition:
+    """The rollout that a review's base repeats."""
+
+    example: str
+    route: Mapping[str, str]
+    """How the branch's apply has replaced hosts."""
+    file: Path
+    """Gets the result."""
+
+
+@dataclass(frozen=True)
 class Request:
     """The command line of a night."""
 
@@ -45,6 +56,8 @@ class Request:
     """If this night tests the base of a review, the fingerprint under which it stores its results."""
     reused: Mapping[str, str] = field(default_factory=dict)
     """The AMIs that were built earlier from the same inputs, by name."""
+    repeats: Repetition | None = None
+    """Given with `as_base` if this night only repeats a rollout."""
 
     @property
     def may_release(self) -> bool:

@@ -18,7 +18,7 @@ from nomad_testkit.nightly.output.files import clear_verdict, write_outputs, wri
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import preflight
 from nomad_testkit.nightly.request import Places, Request
-from nomad_testkit.nightly.review.base_night import BaseMode
+from nomad_testkit.nightly.review.base_night import BaseMode, RepetitionMode
 from nomad_testkit.nightly.review.mode import ReviewMode
 from nomad_testkit.nightly.revisions.baselines import find_baseline
 from nomad_testkit.nightly.revisions.build import build_candidate, has_stand_in, note_versions, row_candidate
@@ -59,6 +59,8 @@ def run_night(request: Request, progress: Progress, screen: Screen | None = None
 def _mode_of(request: Request) -> type[Mode]:
     if request.base is not None:
         return ReviewMode
+    if request.repeats:
+        return RepetitionMode
     return BaseMode if request.as_base else NightMode
 
 

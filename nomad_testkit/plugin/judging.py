@@ -17,7 +17,7 @@ from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import shared_failure
 from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.planning import subject_of
-from nomad_testkit.plugin.session import RESULTS, is_night, note_results
+from nomad_testkit.plugin.session import JUDGED_ALL, RESULTS, is_night, note_results
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.acceptances import Accepted, accepting, receipts_in, unspent, utc_today
 from nomad_testkit.results.of_errors import failures_of, is_own_defect
@@ -84,7 +84,8 @@ def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
     # Any other error, such as a lost connection, has stopped these tests too.
     is_summary = all(one.kind in (FACT, FINDING) or one.is_of_plan for one in failures)
     judges_all_first = module in _FAIL_AT_THEIR_END or (module and item.name == _OF_THE_UPGRADE)
-    if call.when == "setup" or (call.when == "call" and not (judges_all_first and is_summary)):
+    has_judged_all = (judges_all_first and is_summary) or item.stash.get(JUDGED_ALL, False)
+    if call.when == "setup" or (call.when == "call" and not has_judged_all):
         failures = [replace(one, stops_test=True) for one in failures]
     if module and call.when == "call" and item.name.partition("[")[0] in _NO_CLUSTER:
         # Such servers have formed a cluster this time.

@@ -60,6 +60,10 @@ class SessionRequest:
     """Why a module of the bundled suite need not run, by its name."""
     providers: str | None = None
     """The file that lists the providers of Terraform that the night has installed."""
+    is_review: bool = False
+    """Whether the session tests one of the two sides of a review."""
+    route: Mapping[str, str] = field(default_factory=dict)
+    """How the branch's apply has replaced hosts, if the base's rollout is to repeat that."""
 
     @property
     def workers(self) -> int:

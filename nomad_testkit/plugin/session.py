@@ -39,6 +39,8 @@ FINDINGS = pytest.StashKey[list[dict[str, Any]]]()
 """The entries of an audit that a test has recorded."""
 RESULTS = pytest.StashKey["list[Result]"]()
 """What a test has judged since its last report, besides its events and its error."""
+JUDGED_ALL = pytest.StashKey[bool]()
+"""Whether a test has judged everything before it has failed."""
 _PROGRESS = pytest.StashKey["Progress"]()
 CLUSTER_FIXTURES = ("nomad_target", "nomad_cluster")
 """The fixtures that open a target."""

@@ -9,6 +9,7 @@ The tests have their own cluster. Without --nomad-ami the new AMI is the example
 
 from __future__ import annotations
 
+import json
 import logging
 import re
 from collections.abc import Iterator
@@ -20,17 +21,19 @@ import pytest
 
 from nomad_testkit import Cluster, Example, Settings, diff_amis
 from nomad_testkit.baseline.acceptance import Acceptance
-from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
+from nomad_testkit.errors import AgentApiError, CheckFailed, TestkitError, UsageError
 from nomad_testkit.operations import aged
 from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.judging import tolerates
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.review_hooks import leave, may_leave
-from nomad_testkit.plugin.session import Excused, is_night, note_results
+from nomad_testkit.plugin.session import JUDGED_ALL, Excused, is_night, note_results
 from nomad_testkit.plugin.teardowns import spare_teardown
+from nomad_testkit.results.of_errors import failures_of
 from nomad_testkit.results.result import FAILED, Result
 from nomad_testkit.scenarios.rollout.change import Change, Impossible, Undeployable, starting_settings, undeployable
-from nomad_testkit.scenarios.rollout.rehearsal import prepared_rehearsal
-from nomad_testkit.scenarios.rollout.upgrade import Upgrade, require_none
+from nomad_testkit.scenarios.rollout.rehearsal import as_one, prepared_rehearsal
+from nomad_testkit.scenarios.rollout.upgrade import ROUTE, Upgrade, require_none
 from nomad_testkit.suite.own_clusters import hasten_votes, own_cluster
 from nomad_testkit.suite.own_jobs import job_options, provided_jobs
 from nomad_testkit.targets import Target, as_target, open_target
@@ -107,9 +110,11 @@ def nomad_cluster(change: Change, nomad_target: Target, pytestconfig: pytest.Con
 
 
 @pytest.fixture(scope="module")
-def upgrade(change: Change, nomad_cluster: Cluster) -> Iterator[Upgrade]:
+def upgrade(change: Change, nomad_cluster: Cluster, pytestconfig: pytest.Config) -> Iterator[Upgrade]:
     """Terraform's part of the change."""
     with closing(change.upgrade(nomad_cluster)) as made:
+        if route := request_of(pytestconfig).route:
+            made.repeat(route)
         yield made
 
 
@@ -176,6 +181,7 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
     require_none(upgrade.obstacles(accepted.accepts))
     reported: set[str] = set()
     of_next_hosts: list[Result] = []
+    postponed: list[CheckFailed] = []
     try:
         hosts = change.outdated(nomad_cluster)
         assert hosts, f"no host runs {change.old_amis()}; expected an example that takes its AMI from a variable"
@@ -190,6 +196,8 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                 options=options,
                 settle=nomad_settings.job_settle_time,
                 accepted=accepted,
+                # A failure that turns out to be the base's must not hide one of the branch.
+                on_failure=postponed.append if request_of(request.config).is_review else None,
             ) as begin_rehearsal,
         ):
 
@@ -213,11 +221,22 @@ def test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
                     hasten_votes(nomad_cluster)
             change.replace_hosts(nomad_cluster, hosts)
     except TestkitError as error:
+        note_results(request.node, _failures_in(postponed))
         if not (isinstance(error, UsageError) or is_night(request.config)):  # a night shows it anyway
             for old, new in change.pairs:
                 error.add_note(_difference(nomad_cluster, nomad_settings, old, new))
         raise
-    require_none([one for one in upgrade.failures if not reported.issuperset(one.values)] + of_next_hosts)
+    finally:
+        request.node.user_properties.append((ROUTE, json.dumps(upgrade.route)))
+    of_plans = [one for one in upgrade.failures if not reported.issuperset(one.values)] + of_next_hosts
+    if postponed:
+        request.node.stash[JUDGED_ALL] = True
+        raise as_one(postponed, [*_failures_in(postponed), *of_plans])
+    require_none(of_plans)
+
+
+def _failures_in(errors: list[CheckFailed]) -> list[Result]:
+    return [one for error in errors for one in failures_of(error, "the rollout")]
 
 
 def _next_hosts(upgrade: Upgrade, accepted: Acceptance, test: pytest.Item) -> list[Result]:

@@ -14,10 +14,8 @@ from nomad_testkit.nightly.output.remarks import accepted_causes
 from nomad_testkit.nightly.output.summary import ExampleSummary
 from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.redaction import redact
-from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import Remark, listed, of_example
 from nomad_testkit.report.model import RunReport
-from nomad_testkit.report.screen import LONGEST
 from nomad_testkit.results.result import Result
 
 _WIDTH = 100
@@ -27,9 +25,11 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
     """Yield the lines of one example that are never left out: the base's failures, and what has not run."""
     causes = list(grouped(replace(report, clusters=(), failures=tuple(inherited_failures(example)))))
     if len(causes) == 1:
-        yield shortened(f"the base fails too: {cause_first(causes[0].sentence, causes[0].results)}", LONGEST)
+        yield f"the base fails too: {cause_first(causes[0].sentence, causes[0].results)}"
     elif causes:
         yield f"the base fails too, in {len(causes)} ways: {listed(map(topic_of, causes), _WIDTH)}"
+    if example.why_not_repeated:
+        yield redact(f"the base may fail too: the rollout could not be repeated on it, since {example.why_not_repeated}")
     if left := left_to_night(example):
         why = "the hosts get nothing new" if set(left) - {"build", "ami"} else "the template's inputs are the same"
         yield f"left to the night: {', '.join(left)}, since {why}"

@@ -24,16 +24,19 @@ from nomad_testkit.nightly.editable import importing_from
 from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Review
 from nomad_testkit.nightly.output.screen import Screen
-from nomad_testkit.nightly.request import LOG, Places, Request
+from nomad_testkit.nightly.request import LOG, Places, Repetition, Request
+from nomad_testkit.nightly.review.base_rollouts import BaseRollout
 from nomad_testkit.nightly.review.base_steps import show_sent
 from nomad_testkit.nightly.review.remembering import version_of
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
 from nomad_testkit.runs.run import state_path
-from nomad_testkit.settings import ENV_PREFIX, Settings, every_spelling
+from nomad_testkit.settings import ENV_PREFIX, STARTS, Settings, every_spelling
 from nomad_testkit.targets.aws.account import session_for_child
 
 _GIVEN_AMIS = ("ami", "amis")
+OF_ROLLOUT = "rollout"
+"""The directory, in that of the base, for the report and the evidence of its rollout."""
 
 
 @dataclass(frozen=True)
@@ -72,11 +75,55 @@ class BaseMode(Mode):
         self.nights.versions.add(version_of(self.night, self.request.as_base, with_findings=True))
 
 
+class RepetitionMode(BaseMode):
+    """Rolls one example of the base out over itself."""
+
+    @property
+    def _repetition(self) -> Repetition:
+        assert self.request.repeats is not None
+        return self.request.repeats
+
+    def read_inputs(self) -> None:
+        """Leave out the other examples."""
+        for example in self.night.examples:
+            example.is_untouched = example.name != self._repetition.example
+
+    def start(self, example: ExampleRun) -> Revision:
+        """Return the example's own configuration."""
+        deployed = example.planned[1].example
+        return Revision({}, deployed.folder if deployed and example.candidate.configuration else None, "base")
+
+    def keep(self) -> None:
+        """Write the result; the review stores it."""
+        BaseRollout.of(self.night.touched[0], self._repetition.route).write(self._repetition.file)
+
+
 def run_base_night(review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, str], screen: Screen) -> str:
     """Run it, so that it stores its version. Return the failure that may have prevented that.
 
     `amis` are those of its template, if they exist. Raise TestkitError and OSError.
     """
+    places = Places.within(first.planned[0].places.of_base.absolute())
+    run_task(_task(review, first, checkout, amis, places), screen)
+    return _fatal_failure(places.facts).replace(f"{checkout}/", "")
+
+
+def repeat_rollout(
+    review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, str], repetition: Repetition, screen: Screen
+) -> BaseRollout:
+    """Run only the suite `rollout`, with the base's AMIs. Raise TestkitError and OSError."""
+    places = Places.within(first.planned[0].places.of_base.absolute() / OF_ROLLOUT)
+    task = _task(review, first, checkout, amis, places)
+    settings = {name: value for name, value in task.request.settings.items() if name not in STARTS}
+    request = replace(task.request, suites=["rollout"], settings=settings, repeats=repetition)
+    run_task(replace(task, request=request), screen)
+    if rollout := BaseRollout.read(repetition.file):
+        return rollout
+    return BaseRollout({}, _fatal_failure(places.facts).replace(f"{checkout}/", ""), is_final=False)
+
+
+def _task(review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, str], places: Places) -> Task:
+    """Return the review's own request and environment, with the paths of the base's checkout."""
     (project, _), request, top = first.planned, first.request, review.base.top
     folder = checkout / Path.cwd().relative_to(top)
     folder.mkdir(parents=True, exist_ok=True)
@@ -100,13 +147,11 @@ def run_base_night(review: Review, first: ExampleRun, checkout: Path, amis: Mapp
     for setting in (one for one in every_spelling() if one.variable in environ):
         environ[setting.variable] = "" if setting.name in left_out else moved(environ[setting.variable])
 
-    places = Places.within(project.places.of_base.absolute())
     settings["artifacts"] = str(places.artifacts)  # also if its other settings cannot be read
     # A branch that leaves AWS must not have its base deployed there.
     options = [*moved(request.pytest_options), *places.options(), f"--nomad-target={project.settings.target}"]
     own = Request(request.night_name(), request.suites, settings, options, verbose=True, culprit_seconds=0)
-    run_task(Task(replace(own, as_base=review.change.of_base, reused=amis), folder, environ), screen)
-    return _fatal_failure(places.facts).replace(f"{checkout}/", "")
+    return Task(replace(own, as_base=review.change.of_base, reused=amis), folder, environ)
 
 
 def run_task(task: Task, screen: Screen) -> None:

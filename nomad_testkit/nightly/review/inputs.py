@@ -29,8 +29,6 @@ class Change:
     """A line for each kind of input whose earlier value git does not have."""
     added_acceptances: Sequence[Accepted]
     added_waivers: Sequence[str]
-    has_same_tests: bool
-    """Whether the settings are the same, and only the template or Terraform names each changed file."""
     base_has_settings: bool
     has_same_suites: bool = False
     """Whether the settings are the same, and of all that the tests read only jobs have changed."""
@@ -55,7 +53,6 @@ class Change:
         reasons.sort(key=lambda name: TEMPLATE not in repository.rule.readers_of(name))  # the template's own first
         keys = sorted(key for key in {*old.keys, *new.keys} if old.keys.get(key) != new.keys.get(key))
         of_tests = [name for name, affected in files if TESTS in affected]
-        readers = list(map(repository.rule.readers_of, of_tests))
         has_same_settings = not keys and old.has_own_settings == new.has_own_settings
         return cls(
             of_base=before,
@@ -66,7 +63,6 @@ class Change:
             not_compared=list(not_compared(repository)),
             added_acceptances=[one for one in new.acceptances if one not in accepted],
             added_waivers=[line for line in _waivers(new) if line not in waived],
-            has_same_tests=not (keys or ACCEPTANCES in parts) and all(some and TESTS not in some for some in readers),
             base_has_settings=old.has_own_settings,
             has_same_suites=has_same_settings and all(map(repository.rule.is_only_a_job, of_tests)),
         )

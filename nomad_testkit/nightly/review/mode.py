@@ -11,7 +11,6 @@ from pathlib import Path
 from nomad_testkit.amis.keep import last_good
 from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.baseline.record import Record, write_record
-from nomad_testkit.bundled_suites import ROLLOUT, UPGRADE
 from nomad_testkit.errors import TestkitError, UsageError, errors_as
 from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.mode import Mode
@@ -20,7 +19,9 @@ from nomad_testkit.nightly.output.files import begin_outputs
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import validated
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.review.base_night import run_base_night
+from nomad_testkit.nightly.request import Repetition
+from nomad_testkit.nightly.review.base_night import OF_ROLLOUT, repeat_rollout, run_base_night
+from nomad_testkit.nightly.review.base_rollouts import BaseRollout, BaseRollouts, rollout_failures, route_of
 from nomad_testkit.nightly.review.inputs import Change
 from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
 from nomad_testkit.nightly.review.mistyped import is_mistyped, refuse_unusable
@@ -35,16 +36,11 @@ from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.revisions.suite_record import suites_in
 from nomad_testkit.nightly.revisions.versions import Version, amis_for, tested_version
 from nomad_testkit.nightly.session.launcher import Tested
-from nomad_testkit.nightly.session.suites import roll_start
 from nomad_testkit.nightly.snapshot import Checkout
 from nomad_testkit.nightly.verdict import left_suites
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs
-from nomad_testkit.report.results import results_of
-from nomad_testkit.results.acceptances import utc_today
 from nomad_testkit.results.result import FAILED, STEP, Result
-from nomad_testkit.results.verdict import judge
-from nomad_testkit.scenarios.rollout.next_hosts import NEXT_HOST
 from nomad_testkit.targets.embedded.damage import damage_of
 from nomad_testkit.targets.embedded.imported import ROOT, images_path
 
@@ -77,6 +73,7 @@ class ReviewMode(Mode):
             raise
         self._take_turn(project.settings)
         begin_outputs(night, self.screen)
+        shutil.rmtree(project.places.of_base / OF_ROLLOUT, ignore_errors=True)
         return project
 
     def read_inputs(self) -> None:
@@ -171,9 +168,11 @@ class ReviewMode(Mode):
         review.no_version = run_base_night(review, self.night.first, self._check_out(), amis, self.screen)
         review.version = tested_version(review.change.of_base, self._versions())
 
-    def _check_out(self) -> Path:
+    def _check_out(self, commit: str = "") -> Path:
+        """Write the base, or another commit, into a new directory."""
         base, has_settings = self._base, self._review.change.base_has_settings
-        top = self._repository.check_out(base.commit, self.night.scratch(), base.top, has_own_settings=has_settings)
+        commit = commit or base.commit
+        top = self._repository.check_out(commit, self.night.scratch(), base.top, has_own_settings=has_settings)
         for name, why in self._repository.unavailable.items():
             warning = f"the base is tested without the content of {name}: {why}"
             if warning not in self.night.warnings:
@@ -241,14 +240,41 @@ class ReviewMode(Mode):
             if any(test.reporter for test in example.report.tests):  # without a cluster, the review is red anyway
                 if not example.planned[1].versions:  # an invalid configuration is bad input, as in a night
                     validated(*example.planned, self.screen.detail)
-            # That session has today's settings, so they have to be the base's.
-            elif _may_repeat_rollout(example) and self._review.change.has_same_tests:
-                self.screen.step("base", "repeating the rollout on it, to see whether the branch is the cause")
-                tests = roll_start(example, self.screen).require_verdict().tests
+            elif rollout_failures(example):
+                of_base = self._base_rollout(example)
                 known = example.inherited = dict(example.inherited)
-                for one in judge((), results_of(tests), (), (), utc_today()).failures:
-                    if one.kind != STEP:
-                        known[one.id] = [*known.get(one.id, ()), *one.values]
+                for id, values in of_base.failures.items():
+                    known[id] = [*known.get(id, ()), *values]
+                if rollout_failures(example):
+                    example.why_not_repeated = of_base.gap
+
+    def _base_rollout(self, example: ExampleRun) -> BaseRollout:
+        """Return how the start fares on the branch's route; that is tried only once."""
+        review, first, start = self._review, self.night.first, example.start
+        if review.is_revert:
+            identity: object = start.commit
+            amis = first.start.amis or first.candidate.amis
+        elif review.version:
+            identity, amis = review.version.fingerprint, review.version.amis
+        else:  # it would get the branch's AMIs, and so excuse their faults
+            return BaseRollout({}, "it cannot be tested")
+        if not start.configuration:
+            return BaseRollout({}, "only a Terraform configuration can be rolled out without a change")
+
+        stored, route = BaseRollouts(self.nights.versions.folder / "rollouts", [identity, amis]), route_of(example.report)
+        if rollout := stored.find(example.name, route):
+            self.screen.step("base", "reusing the result of its rollout, to see whether the branch is the cause")
+            return rollout
+        self.screen.step("base", "repeating the rollout on it, to see whether the branch is the cause")
+        with self._reading():
+            repetition = Repetition(example.name, route, self.night.scratch() / "rollout.json")
+            rollout = repeat_rollout(review, first, self._check_out(start.commit), amis, repetition, self.screen)
+        if rollout.is_final:
+            try:
+                stored.add(example.name, route, rollout)
+            except OSError as error:
+                self.night.warnings.append(f"no review can reuse the base's rollout: {error}")
+        return rollout
 
     def keep(self) -> None:
         """Keep the AMIs of this review's two sides, and no configuration."""
@@ -296,12 +322,3 @@ def _configuration_in(top: Path, inputs: Inputs) -> Path | None:
         return None
     inputs.write(folder)
     return folder
-
-
-def _may_repeat_rollout(example: ExampleRun) -> bool:
-    tests = [test for test in example.report.tests if test.bundled_module == ROLLOUT.name and test.bad]
-    failed = {test.subject for test in tests}
-    if {one.subject for test in tests for one in test.results if one.outcome == FAILED} == {NEXT_HOST}:
-        return False  # over itself, the base has no change that its groups could miss
-    # An untested base has the branch's AMIs, so its rollout would excuse their faults.
-    return bool(failed and example.start.configuration) and UPGRADE not in failed and not example.start.gaps

@@ -11,7 +11,7 @@ from nomad_testkit.nightly.night import Clusters, ExampleRun
 from nomad_testkit.nightly.output.screen import LiveTests, Screen
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
-from nomad_testkit.nightly.request import Places, Request, ami_options, infrastructure_options
+from nomad_testkit.nightly.request import Request, ami_options, infrastructure_options
 from nomad_testkit.nightly.review.same_inputs import with_reused
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.launcher import Tested, Watch, run_session
@@ -29,6 +29,7 @@ def run_suites(example: ExampleRun, screen: Screen) -> Tested:
     (project, plan), request, places, start = example.planned, example.request, example.places, example.start
     screen.step("suites", "launching the hosts")
     asked = replace(session_request(example), substitutions=str(places.folder), spared=example.spared)
+    asked = replace(asked, is_review=not request.may_release, route=request.repeats.route if request.repeats else {})
     options = [*plan_options(plan), *start_options(start, project.settings), "-ra"]
     options += [f"--nomad-report={places.report}", f"--junitxml={places.junit}"]
     if "boot" in plan.suites and not request.suites and not project.settings.boot:
@@ -134,17 +135,5 @@ def record_start(example: ExampleRun, start: Revision, file: Path, screen: Scree
     # These come last, in place of the user's.
     options += ["-m", " or ".join(plan.suites), "-k", "", "--maxfail=0"]
     options += [f"--nomad-new-baseline={file}", *project.places.options(), "--junitxml="]
-    with _terminal_for(project, screen):
-        return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))
-
-
-def roll_start(example: ExampleRun, screen: Screen) -> Tested:
-    """Replace each host of the earlier configuration by one that is the same."""
-    (project, plan), start = example.planned, example.start
-    assert start.configuration is not None
-    options = trial_options(example.request, replace(plan, suites=["rollout"]))
-    options += ami_options("ami", start.amis or example.candidate.amis)
-    options += [*infrastructure_options(start.configuration), *start_options(start, project.settings)]
-    options += Places.within(project.places.of_base).options()
     with _terminal_for(project, screen):
         return run_session(options, quiet=example.request.quiet, watch=watch_of(project, screen))

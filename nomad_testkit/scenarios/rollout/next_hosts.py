@@ -19,6 +19,7 @@ from nomad_testkit.provision.terraform.changes.launch_sources import LaunchSourc
 from nomad_testkit.provision.terraform.changes.regrouping import groups_by_address
 from nomad_testkit.provision.terraform.deploy import running_again
 from nomad_testkit.provision.terraform.planned import without_indices
+from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.results.result import CHECK, DEFECT, FAILED, WARNED, Result
 from nomad_testkit.runs.run import Run
@@ -67,12 +68,17 @@ class NextHost:
     has_template: bool = True
 
 
-def sources_of(cluster: Cluster) -> dict[str, LaunchSource]:
-    """Describe a cluster's auto scaling groups by their names in the example. Raise AWS_ERRORS and TerraformError."""
+def applied_state(cluster: Cluster) -> tuple[Workspace, State]:
+    """Return the workspace and the state of a cluster's last apply. Raise TerraformError."""
     workspace = Workspace.load(Run.find(cluster.run_id).folder)
     assert workspace is not None
     with running_again(workspace, cluster.run_id, as_target(cluster.target), {}) as runner:
-        state = workspace.state(runner)
+        return workspace, workspace.state(runner)
+
+
+def sources_of(cluster: Cluster) -> dict[str, LaunchSource]:
+    """Describe a cluster's auto scaling groups by their names in the example. Raise AWS_ERRORS and TerraformError."""
+    workspace, state = applied_state(cluster)
     names = groups_by_address(cluster, state)
     sources = launch_sources(state, workspace.modules(), cluster.example.variables if cluster.example else {})
     return {names[address]: source for address, source in sources.items() if names.get(address) in cluster.sizes}

@@ -27,7 +27,7 @@ from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.matching import HostIndex
 from nomad_testkit.downloads.agents.versions import is_newer
-from nomad_testkit.errors import AgentApiError, CheckFailed, WaitTimeout
+from nomad_testkit.errors import AgentApiError, CheckFailed, TestkitError, WaitTimeout
 from nomad_testkit.events import CheckEvent, emit
 from nomad_testkit.faults.arguments import number
 from nomad_testkit.faults.workload import writing
@@ -238,6 +238,7 @@ class Baseline:
         within: float = WITHIN,
         also: Iterable[Callable[[], object]] = (),
         accepted: Acceptance = _NO_LOSS,
+        on_failure: Callable[[CheckFailed], object] | None = None,
     ) -> None:
         """Raise CheckFailed, with everything that is wrong, unless the cluster has come through unharmed.
 
@@ -249,7 +250,17 @@ class Baseline:
         - The hosts have lost nothing that the old ones had, such as a setting, a metric or a unit, unless `accepted`.
 
         `also` are more judges, which raise CheckFailed. The cluster gets time to settle only if the rest has passed.
+        With `on_failure`, that gets each CheckFailed instead, and everything is judged.
         """
+
+        def require(judges: Iterable[Callable[[], object]]) -> None:
+            try:
+                _require_all(judges, accepted)
+            except CheckFailed as error:
+                if on_failure is None:
+                    raise
+                on_failure(error)
+
         cluster = self.cluster
         cluster.refresh()
         judges: list[Callable[[], object]] = [
@@ -261,15 +272,15 @@ class Baseline:
             judges.insert(
                 0, partial(self._require, "RunsAmi", f"every host runs {ami}", partial(self._others, ami, groups))
             )
-        _require_all(judges, accepted)
-        _require_all([lambda: cluster.require(*self._settled(), within=within)], accepted)
+        require(judges)
+        require([lambda: cluster.require(*self._settled(), within=within)])
         observer = _observing(cluster) if self.record else None  # now, so that a finding and a loss share their time
         findings = partial(self._lasting_findings, tuple(waivers), within, accepted)
         comparisons = [
             partial(self._require, "NoNewFinding", "no new audit finding", findings),
             partial(self._require_same_behaviour, observer, accepted, within),
         ]
-        _require_all(comparisons, accepted)
+        require(comparisons)
 
     def _require_same_behaviour(self, observer: Observer | None, accepted: Acceptance, within: float) -> None:
         if self.record is None or observer is None:
@@ -365,8 +376,13 @@ def _require_all(judges: Iterable[Callable[[], object]], accepted: Acceptance) -
             errors.append(error)
             failures += left
     if errors:
-        causes = [cause for error in errors for cause in error.causes]
-        raise with_results(CheckFailed(_listing(list(map(str, errors)))).with_causes(causes), failures)
+        raise as_one(errors, failures)
+
+
+def as_one(errors: Sequence[TestkitError], failures: Iterable[Result]) -> CheckFailed:
+    """Return an error that lists others, and stands for some failures."""
+    causes = [cause for error in errors for cause in error.causes]
+    return with_results(CheckFailed(_listing(list(map(str, errors)))).with_causes(causes), failures)
 
 
 def _listing(problems: Sequence[str]) -> str:
@@ -493,11 +509,12 @@ def prepared_rehearsal(
     options: JobOptions = _NO_OPTIONS,
     settle: float = SETTLE,
     accepted: Acceptance = _NO_LOSS,
+    on_failure: Callable[[CheckFailed], object] | None = None,
 ) -> Iterator[Callable[[], None]]:
     """Like `rehearsal`, but the block starts while the jobs still settle, for work that only reads, such as a plan.
 
     The block has to call the yielded function before it changes the cluster. That waits for the jobs' proof, takes the
-    baseline, and starts the requests and writes.
+    baseline, and starts the requests and writes. `on_failure` is that of `Baseline.verify`.
     """
     __tracebackhide__ = True
     cluster.needs("dedicated")
@@ -529,7 +546,9 @@ def prepared_rehearsal(
         yield begin
         if before is None:
             raise CheckFailed("the rehearsal proves nothing: its block did not begin it")
-        before.verify(ami=ami, groups=groups, waivers=waivers, within=within, also=judges, accepted=accepted)
+        before.verify(
+            ami=ami, groups=groups, waivers=waivers, within=within, also=judges, accepted=accepted, on_failure=on_failure
+        )
         if sample is not None:
             # Its shutdown delay passes while the other jobs stop; `sample_service` then stops it again, and waits.
             with suppress(AgentApiError):

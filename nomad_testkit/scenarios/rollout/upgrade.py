@@ -24,6 +24,7 @@ from nomad_testkit.provision.terraform.changes.launch_sources import LaunchSourc
 from nomad_testkit.provision.terraform.changes.next_apply import NextApply, NextInputs, next_apply_of
 from nomad_testkit.provision.terraform.changes.plan_verdict import PlanVerdict, instance_of, judge_plan, renewals
 from nomad_testkit.provision.terraform.changes.quorum_guard import host_losses
+from nomad_testkit.provision.terraform.changes.routes import Route, planned_route, refreshes, renew_templates
 from nomad_testkit.provision.terraform.hosts.groups import holders
 from nomad_testkit.provision.terraform.planned import strings_in
 from nomad_testkit.provision.terraform.state import State
@@ -33,7 +34,7 @@ from nomad_testkit.results.result import DEFECT, FAILED, Result, merged
 from nomad_testkit.results.values import value_of
 from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.rollout.extra_hosts import not_launched, try_extra_hosts
-from nomad_testkit.scenarios.rollout.next_hosts import judge_next_hosts, observe_next_host, sources_of
+from nomad_testkit.scenarios.rollout.next_hosts import applied_state, judge_next_hosts, observe_next_host, sources_of
 from nomad_testkit.scenarios.views import views_without_hosts
 from nomad_testkit.targets.aws.errors import aws_errors_as
 from nomad_testkit.targets.base import as_target
@@ -43,6 +44,8 @@ logger = logging.getLogger(__name__)
 Json = Mapping[str, Any]
 
 REFUSED = "upgrade: the plan or the apply fails"
+ROUTE = "route"
+"""The property of the rollout's test that has `Upgrade.route` as JSON."""
 _SECONDS = 3600.0
 
 
@@ -57,6 +60,12 @@ class Upgrade:
     why_too_small: str = ""
     """Why the cluster, as it was deployed, allows no rollout."""
     verdicts: list[PlanVerdict] = field(default_factory=list)
+    route: dict[str, str] = field(default_factory=dict)
+    """How `roll_out` has replaced hosts so far."""
+    _repeated: Route = field(default_factory=dict)
+    _plan_options: Sequence[str] = ()
+    _first_state: State | None = None
+    """The state before `roll_out`."""
     _sources: Mapping[str, LaunchSource] | None = None
     """The groups as they were before the first apply; None until then."""
     _has_settled: bool = True
@@ -82,6 +91,13 @@ class Upgrade:
     def obstacles(self, is_accepted: Callable[[Result], bool]) -> list[Result]:
         """List the failures for which an operator would not apply the plan."""
         return self.quorum_losses or [one for one in self.failures if not is_accepted(one)]
+
+    def repeat(self, route: Route) -> None:
+        """Lead an unchanged configuration along the route of another upgrade. Call this before the first plan."""
+        self._repeated = route
+        with aws_errors_as(DeployError, "the launch templates cannot get a new version"):
+            ec2 = as_target(self.cluster.target).client("ec2")
+            self._plan_options = renew_templates(ec2, applied_state(self.cluster)[1], route)
 
     def plan(self) -> None:
         """Judge the plan, and change nothing."""
@@ -142,19 +158,24 @@ class Upgrade:
         with self._planned() as (next_apply, plan):
             require_none(self.quorum_losses)
             self._note_sources()
-            singles = self._singles(plan or _unchanged(next_apply.state))
+            self._first_state = next_apply.state
+            resources = plan or _unchanged(next_apply.state)
+            singles = self._singles(resources)
+            route = planned_route(resources, [host.instance_id for host in singles])
             if not (singles or next_apply.context.settings.apply_first):
                 next_apply.accept(plan)
                 begin()
+                self.route |= route
                 next_apply.apply(plan)
                 return
         begin()
+        self.route |= route
         if singles and any("previous_address" in one for one in plan.get("resource_changes", ())):
             self._apply("-refresh-only")  # a plan with targets refuses to move other resources
         for stage in stages(self.cluster, list(self.cluster.sizes)):
             while left := [host for host in singles if host.instance.group in stage]:
                 self._renew(in_order(self.cluster, left)[0], singles)
-        self._apply()
+        self._apply(*self._plan_options)
 
     def next_hosts(self) -> Iterator[Result]:
         """Judge what the groups launch, once a new configuration is applied.
@@ -197,13 +218,17 @@ class Upgrade:
         try:
             with next_apply_of(self.cluster, self.inputs, _SECONDS, _log) as made:
                 made.on_plan = partial(self._judge, made)
-                yield made
+                try:
+                    yield made
+                finally:
+                    if made.watch and self._first_state:
+                        self.route |= refreshes(self._first_state, made.watch.refreshed)
         except TerraformError as error:
             raise with_results(error, [_refusal(error)]) from None
 
     def _whole_plan(self, next_apply: NextApply) -> Json:
         try:
-            plan = next_apply.first_plan(in_stages=False)
+            plan = next_apply.first_plan(*self._plan_options, in_stages=False)
         except TerraformError:
             if not next_apply.context.settings.apply_first:
                 raise
@@ -223,7 +248,7 @@ class Upgrade:
             host, address = hosts.get(instance_of(one)), one["address"]
             if host is None or one["change"]["actions"] in (["delete"], ["forget"]):
                 continue
-            if address in renewed or host.instance.image_id in self.old_amis:
+            if address in renewed or address in self._repeated or host.instance.image_id in self.old_amis:
                 # Replaced even if it would be restarted: user data runs only at the first boot.
                 targets = [address, *(other["address"] for other in resources if _is_attached(other, host))]
                 singles[host] = [f"-replace={address}", *(f"-target={target}" for target in targets)]

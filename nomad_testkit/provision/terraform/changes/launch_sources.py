@@ -22,6 +22,7 @@ from nomad_testkit.provision.terraform.state import Resource, State
 from nomad_testkit.targets.aws.scaling_groups import DEFAULT, LATEST
 
 _ALIASES = {"latest_version": LATEST, "default_version": DEFAULT}
+_SOURCES = ("launch_template", "mixed_instances_policy", "launch_configuration")
 
 
 @dataclass(frozen=True)
@@ -61,18 +62,22 @@ def launch_sources(state: State, root: Module, variables: Mapping[str, Any]) -> 
     return {group.address: _source(group, state, written) for group in state.of_type(GROUP)}
 
 
+def templates_of(group: Resource, state: State) -> list[Resource]:
+    """List the launch templates and launch configurations of a state that a group uses."""
+    used = set(strings_in([group.values.get(name) for name in _SOURCES]))
+    return [one for one in state.of_type(TEMPLATE, CONFIGURATION) if one.values.get("id") in used]
+
+
 def _source(group: Resource, state: State, written: Mapping[str, Instance]) -> LaunchSource:
     def code_of(resource: Resource) -> Instance | None:
         return written.get(resource.address) or written.get(without_indices(resource.address))
 
-    arguments = ("launch_template", "mixed_instances_policy", "launch_configuration")
-    used = set(strings_in([group.values.get(name) for name in arguments]))
-    templates = [one for one in state.of_type(TEMPLATE, CONFIGURATION) if one.values.get("id") in used]
+    templates = templates_of(group, state)
     ignored = {one.address: ignored_arguments(code.block) for one in (group, *templates) if (code := code_of(one))}
     version = _version(group, code_of(group)) if any(one.type == TEMPLATE for one in templates) else LATEST
     moves_default = any(one.values.get("update_default_version") for one in templates)
     follows = version == LATEST or (version == DEFAULT and moves_default)
-    in_use = {name for name in arguments if group.values.get(name)} | {"tag"}
+    in_use = {name for name in _SOURCES if group.values.get(name)} | {"tag"}
     of_group = ignored.get(group.address, set()).difference(VERSIONS)
     ignored[group.address] = {name for name in of_group if name.partition(".")[0] in in_use}
     return LaunchSource(

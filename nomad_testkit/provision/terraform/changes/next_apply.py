@@ -164,6 +164,8 @@ class NextApply:
     """Gets each plan that is to be accepted, that of a second stage too."""
     changes: list[Change] = field(default_factory=list)
     """Those of the plans that were accepted."""
+    watch: RolloutWatch | None = None
+    """That of its apply, also if that has failed."""
     state: State = field(init=False)
     """The state that was planned against."""
     _workspace: Workspace = field(init=False)
@@ -244,6 +246,7 @@ class NextApply:
         context, workspace, names = self.context, self._workspace, self._names
         self._claim()
         with RolloutWatch(self.cluster, lambda: list(named(self.state, names)), context.progress) as watch:
+            self.watch = watch
             watch.groups = lambda: list(named(state_so_far(workspace), names))
             with self._taken_over(watch):
                 with self._runner() as runner:

@@ -47,6 +47,8 @@ class RolloutWatch:
         self.before = {host.instance_id: host for host in cluster.hosts}
         self.quorum_lost: dict[AgentName, str] = {}
         """For each agent that has lost its quorum at some time, what was seen."""
+        self.refreshed: set[str] = set()
+        """The auto scaling groups whose instance refresh has started since."""
         self._seen = dict(self.before)
         self._tagged: set[Group] = set()
         self._steps: dict[tuple[str, str], ExitStack] = {}
@@ -81,6 +83,9 @@ class RolloutWatch:
         names = {group.asg_name: group.name for group in groups if group.asg_name}
         # In this order: a refresh that has ended leaves nothing for the later requests to miss.
         refreshes = {name: self._refresh(name) for name in names}
+        for name, refresh in refreshes.items():
+            if refresh and refresh["InstanceRefreshId"] not in self._earlier:
+                self.refreshed.add(name)
         described = list(scaling_groups_named(self._scaling, names))
         states = {one["InstanceId"]: one["LifecycleState"] for group in described for one in group["Instances"]}
         self.cluster.refresh()
