@@ -18,6 +18,7 @@ from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import draining, note_hosts, step
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.provision.terraform.changes.new_servers import NewServers
 from nomad_testkit.provision.terraform.changes.regrouping import tag_at_once
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.targets.aws.capacity import capacity_of
@@ -49,6 +50,7 @@ class RolloutWatch:
         """For each agent that has lost its quorum at some time, what was seen."""
         self.refreshed: set[str] = set()
         """The auto scaling groups whose instance refresh has started since."""
+        self.new_servers = NewServers(cluster, self.before)
         self._seen = dict(self.before)
         self._tagged: set[Group] = set()
         self._steps: dict[tuple[str, str], ExitStack] = {}
@@ -89,6 +91,7 @@ class RolloutWatch:
         described = list(scaling_groups_named(self._scaling, names))
         states = {one["InstanceId"]: one["LifecycleState"] for group in described for one in group["Instances"]}
         self.cluster.refresh()
+        self.new_servers.look(_ANSWER_SECONDS)
         self._check_quorum()
         self._follow(states)
         waits = [

@@ -20,6 +20,7 @@ from nomad_testkit.errors import (
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.operations.health import WITHIN
 from nomad_testkit.provision.apply import Context
+from nomad_testkit.provision.terraform.changes.new_servers import Outsider, explain
 from nomad_testkit.provision.terraform.changes.regrouping import (
     UNGROUPED,
     named,
@@ -38,6 +39,7 @@ from nomad_testkit.provision.terraform.stand_in import (
     report_recorded,
 )
 from nomad_testkit.provision.terraform.state import Applied, State
+from nomad_testkit.results.of_errors import failures_of, with_results
 from nomad_testkit.targets.aws.errors import probe_aws
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
@@ -45,6 +47,7 @@ _TOO_FAST = (
     "Servers went before their replacements could vote. If the new ones are sound, give them more time: a longer "
     "instance_warmup, or a launch lifecycle hook"
 )
+_MAY_BE_SLOW = "It may only be slow. If so, give it more time: a longer instance_warmup, or a launch lifecycle hook."
 
 
 def settle(
@@ -102,10 +105,26 @@ def _await_groups(watch: RolloutWatch, context: Context, deadline: Deadline, *, 
                 on_pending=context.progress,
             )
     except (BrokenError, WaitTimeout) as error:
+        failure: TestkitError = error
+        if not allow_quorum_loss and (outsider := watch.new_servers.first_outsider(watch.quorum_lost)):
+            failure = _never_a_member(error, watch, outsider)
         with suppress(TestkitError):
             if explanation := diagnosis(cluster).strip():
-                error.add_note(with_names(explanation, cluster.names))
-        raise
+                failure.add_note(with_names(explanation, cluster.names))
+        if failure is error:
+            raise
+        raise failure from None
+
+
+def _never_a_member(error: TestkitError, watch: RolloutWatch, outsider: Outsider) -> BrokenError:
+    """Return the error of a lost quorum with its cause. It keeps the id and the items, which acceptances hold."""
+    found = explain(watch.cluster, outsider, watch.new_servers.members_of(outsider.agent))
+    sentence = "; ".join([*found.clauses, *watch.quorum_lost.values()])
+    remedy = _MAY_BE_SLOW if found.may_be_slow else ""
+    failure = BrokenError("\n".join(filter(None, [sentence, remedy, found.logs])))
+    failure.seen = sentence
+    results = [replace(one, cause="", details="", remedy=remedy) for one in failures_of(error, "the apply")]
+    return with_results(failure.with_causes(error.causes), results)
 
 
 def all_groups(example: TerraformExample, state: State, names: Mapping[str, str]) -> list[Group]:
