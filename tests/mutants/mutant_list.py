@@ -505,7 +505,6 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ],
     ("nightly/revisions/versions.py", "cli_review"): [("tested_version", " and one.fingerprint == fingerprint", "")],
     ("nightly/review/mode.py", "cli_review"): [
-        ("ReviewMode.attribute", ", *one.values", ""),
         ("ReviewMode.keep", "ami.ami_id not in needed", "False"),
     ],
     ("nightly/review/mode.py", "cli_review::test_a_failed_build_of_the_base_hides_no_loss"): [
@@ -516,8 +515,31 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("ReviewMode.begin", "may_write = False", "may_write = True"),
     ],
     ("nightly/review/mode.py", "cli_review::test_an_untested_base_excuses_no_failed_rollout"): [
-        ("_may_repeat_rollout", " and not example.start.gaps", "")
+        ("ReviewMode.attribute", "= of_base.gap", '= ""')
     ],
+    ("nightly/review/mode.py", "cli_review::test_a_failed_rollout_is_tried_once_on_the_base_with_its_own_files"): [
+        ("ReviewMode.attribute", ", *values", ""),
+        ("ReviewMode._base_rollout", "self._check_out(start.commit)", "Path.cwd()"),
+    ],
+    ("nightly/review/mode.py", "cli_review::test_a_rollout_of_the_base_that_did_not_begin_is_tried_again"): [
+        ("ReviewMode._base_rollout", "if rollout.is_final:", "if True:")
+    ],
+    ("nightly/review/base_rollouts.py", "cli_review::test_a_base_that_takes_another_route_may_fail_too"): [
+        ("BaseRollouts._file", "example, route]", "example]"),
+        ("BaseRollout.of", "if not left_out:", "if True:"),
+    ],
+    ("nightly/review/base_night.py", "cli_review::test_the_steps_of_the_base_are_shown"): [
+        ("run_task", "partial(show_sent, screen)", "screen.output")
+    ],
+    ("provision/terraform/changes/routes.py", "routes"): [("renew_templates", " if group.address in route", "")],
+    ("provision/terraform/changes/new_servers.py", "new_servers"): [
+        ("NewServers.look", " if witness in alive", ""),
+        ("NewServers.look", " if host not in new", ""),
+        ("NewServers.first_outsider", "not has_forerunner", "True"),
+        ("_errors_about", "one.at >= launched and ", ""),
+    ],
+    ("scenarios/rollout/rehearsal.py", "operations_losses"): [("Baseline.verify", "on_failure is None", "True")],
+    ("suite/test_rollout.py", "operations_rollout_suite"): [("_failures_in", "in errors", "in errors[:1]")],
     ("nightly/review/rule.py", "review_inputs::test_a_script_that_was_not_read_may_name_any_document"): [
         ("Rule.parts_with", " or self._has_unread_scripts", "")
     ],

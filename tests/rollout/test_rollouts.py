@@ -22,6 +22,7 @@ from nomad_testkit.faults.scaling import scale_in
 from nomad_testkit.jobs.job import prepare
 from nomad_testkit.operations import rehearsal, require_healthy, roll
 from nomad_testkit.operations.health import WITHIN
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.rollout.change import Change
 from nomad_testkit.suite import test_rollout as bundled
@@ -134,6 +135,7 @@ def test_nomad_is_upgraded_without_a_lost_request(
         scale_in(cluster, instance_id)
 
     monkeypatch.setattr("nomad_testkit.operations.rollout.replacement.scale_in", watched)
+    monkeypatch.setattr(bundled, "request_of", lambda _: SessionRequest())
     assert nomad_cluster.example is not None
     change = Change(Settings(ami=old), nomad_cluster.example, Settings(ami=new), nomad_cluster.example)
     bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(

@@ -82,7 +82,7 @@ INSIDE = {
     "test_rollout": (
         "scenarios.rollout.rehearsal scenarios.rollout.change suite.own_clusters suite.own_jobs baseline.acceptance "
         "plugin.baseline_hooks plugin.judging plugin.session scenarios.rollout.upgrade plugin.review_hooks "
-        "plugin.teardowns results.result"
+        "plugin.teardowns results.result plugin.night_request results.of_errors"
     ),
     "test_terraform": "provision.terraform.changes.second_plan results.of_errors",
     "test_timers": "baseline.difference baseline.record plugin.baseline_hooks scenarios.timers",

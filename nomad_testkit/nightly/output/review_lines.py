@@ -29,7 +29,9 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
     elif causes:
         yield f"the base fails too, in {len(causes)} ways: {listed(map(topic_of, causes), _WIDTH)}"
     if example.why_not_repeated:
-        yield redact(f"the base may fail too: the rollout could not be repeated on it, since {example.why_not_repeated}")
+        yield redact(
+            f"the base may fail too: the rollout could not be repeated on it, since {example.why_not_repeated}"
+        )
     if left := left_to_night(example):
         why = "the hosts get nothing new" if set(left) - {"build", "ami"} else "the template's inputs are the same"
         yield f"left to the night: {', '.join(left)}, since {why}"

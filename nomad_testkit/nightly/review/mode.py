@@ -261,7 +261,10 @@ class ReviewMode(Mode):
         if not start.configuration:
             return BaseRollout({}, "only a Terraform configuration can be rolled out without a change")
 
-        stored, route = BaseRollouts(self.nights.versions.folder / "rollouts", [identity, amis]), route_of(example.report)
+        stored, route = (
+            BaseRollouts(self.nights.versions.folder / "rollouts", [identity, amis]),
+            route_of(example.report),
+        )
         if rollout := stored.find(example.name, route):
             self.screen.step("base", "reusing the result of its rollout, to see whether the branch is the cause")
             return rollout

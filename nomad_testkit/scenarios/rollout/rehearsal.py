@@ -547,7 +547,13 @@ def prepared_rehearsal(
         if before is None:
             raise CheckFailed("the rehearsal proves nothing: its block did not begin it")
         before.verify(
-            ami=ami, groups=groups, waivers=waivers, within=within, also=judges, accepted=accepted, on_failure=on_failure
+            ami=ami,
+            groups=groups,
+            waivers=waivers,
+            within=within,
+            also=judges,
+            accepted=accepted,
+            on_failure=on_failure,
         )
         if sample is not None:
             # Its shutdown delay passes while the other jobs stop; `sample_service` then stops it again, and waits.

@@ -27,9 +27,10 @@ from nomad_testkit.plugin.baseline_hooks import STOPPED_WATCHING
 from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.result import DEFECT, FAILED, STEP, Result
 from nomad_testkit.scenarios.rollout.change import UNDEPLOYABLE
+from nomad_testkit.scenarios.rollout.upgrade import ROUTE
 
 MAIN = 'variable "ami_id" {}\nresource "aws_instance" "nomad" { ami = var.ami_id }\n'
-READ = ("boot.sh", "class", "defect", "outage", "dead", "deselected")
+READ = ("boot.sh", "class", "defect", "outage", "dead", "deselected", "route")
 MAIN += "".join(
     f'output "o{at}" {{ value = try(file("${{path.module}}/{name}"), "") }}\n' for at, name in enumerate(READ)
 )
@@ -51,7 +52,10 @@ def failing(module, name, value, **more):
 
 
 class Sessions:
-    """A file `defect`, `outage` or `dead` in the deployed directory fails a test, the rollout or the deployment."""
+    """A file `defect`, `outage` or `dead` in the deployed directory fails a test, the rollout or the deployment.
+
+    A file `route` has the group that its apply refreshes.
+    """
 
     def __init__(self, nights):
         self.nights, self.deployed, self.told = nights, [], None
@@ -72,15 +76,18 @@ class Sessions:
         nights.node_class, nights.tests = files["class"], []
         if "defect" in files:
             nights.tests.append(failing("test_cluster", "a", files["defect"]))
+        route = ((ROUTE, json.dumps({files["route"]: "refreshed"} if "route" in files else {})),)
         if "outage" in files and nights.given("--nomad-from-infrastructure"):
             nights.tests.append(TestRecord("test_rollout.py::a", "passed", subject="test_rollout::a"))
-            nights.tests.append(failing("test_rollout", "b", files["outage"]))
+            nights.tests.append(failing("test_rollout", "b", files["outage"], properties=route))
         if any(Path(old, "dead").exists() for old in nights.given("--nomad-from-infrastructure")):
             gap = Result(STEP, UNDEPLOYABLE, FAILED, "no leader", values=("it cannot be applied",))
             nights.tests.append(TestRecord("test_rollout.py::c", "error", subject=UPGRADE, results=(gap,)))
         if "dead" in files:
             nights.tests.append(TestRecord("a::b", "error", headline="no leader", reporter="a::b"))
         has_failed = bool(nights.tests)
+        if options[:2] == ["-m", "rollout"] and "outage" not in files:
+            nights.tests.append(TestRecord("test_rollout.py::b", "passed", subject="test_rollout::b", properties=route))
         for test in self.more:
             is_spared = asked and test.bundled_module in asked.spared
             nights.tests.append(
@@ -293,11 +300,33 @@ def test_a_failure_of_the_base_is_not_the_branchs(sessions):
     review({"infra/defect": "down"}, exits=1)
 
 
-@pytest.mark.parametrize(("of_base", "exits"), [("long", 0), ("short", 1)])
-def test_a_failed_rollout_is_tried_on_the_base(sessions, of_base, exits):
-    on_main({"infra/outage": of_base})
-    review({"packer/a.pkr.hcl": "# new", "infra/outage": "long", "infra/boot.sh": "second"}, exits=exits)
-    assert sessions.versions == ["first", "second", "first"]
+@pytest.mark.parametrize(("of_base", "exits"), [("long", 0), ("short", 1), (None, 1)])
+def test_a_failed_rollout_is_tried_once_on_the_base_with_its_own_files(sessions, of_base, exits):
+    on_main({"infra/route": "clients", **({"infra/outage": of_base} if of_base else {})})
+    files = {"packer/a.pkr.hcl": "# new", "conftest.py": "", "infra/outage": "long", "infra/boot.sh": "second"}
+    review(files, exits=exits)
+    assert (sessions.versions, sessions.told.route) == (["first", "second", "first"], {"clients": "refreshed"})
+    save({"infra/boot.sh": "third"})
+    lines = screen()
+    assert (sessions.versions[3:], sessions.told.route, sessions.told.is_review) == (["third"], {}, True)
+    assert ("the base fails too: it is long" in lines, "may fail" in lines) == (exits == 0, False)
+
+
+def test_a_base_that_takes_another_route_may_fail_too(sessions):
+    on_main({"infra/route": "servers"})
+    review({"infra/outage": "long"}, exits=1)
+    save({"infra/route": "clients"})
+    (line,) = [line for line in screen().splitlines() if line.startswith("the base may fail too: ")]
+    assert (line.endswith("start an instance refresh of clients"), len(sessions.deployed)) == (True, 5)
+
+
+def test_a_rollout_of_the_base_that_did_not_begin_is_tried_again(sessions, monkeypatch):
+    review({"infra/boot.sh": "second"})
+    with monkeypatch.context() as patch:
+        patch.setattr(base_night, "run_task", lambda *_: None)
+        save({"infra/outage": "long"})
+        assert "the base may fail too: the rollout could not be repeated on it, since its night came" in screen()
+    assert ("may fail" in screen(), sessions.versions[-1]) == (False, "first")
 
 
 def test_an_added_acceptance_is_shown_and_a_withdrawn_one_is_tested():
@@ -441,6 +470,13 @@ def test_a_base_that_cannot_be_tried_fails_closed(monkeypatch):
     on_main({"pytest.ini": f"{INI}nomad_clients = many\n"})
     (failure,) = review({"pytest.ini": INI}, exits=1)["failures"]
     assert ("cannot be tested" in failure["cause"], "many" in failure["cause"], bool(failure["accept"])) == (True,) * 3
+
+
+def test_the_steps_of_the_base_are_shown(monkeypatch):
+    monkeypatch.setattr(base_night, "run_task", run_task)  # its preflight refuses it before any request
+    on_main({"pytest.ini": INI.replace("= infra", "= packer")})
+    save({"pytest.ini": INI})
+    assert " s  base      preflight: checking the settings" in call("review", "--target", "aws").output
 
 
 def test_the_cause_of_a_failed_base_has_no_path_of_its_checkout():
@@ -635,3 +671,4 @@ def test_an_untested_base_excuses_no_failed_rollout(nights):
     on_main({"infra/outage": "long"})
     nights.builds = [None, *[TestkitError("no such package")] * 2]
     assert subjects(review({"packer/a.pkr.hcl": "# new"}, exits=1)) == ["b", "the base"]
+    assert "the base may fail too" in Path("nomad-artifacts/report.html").read_text()

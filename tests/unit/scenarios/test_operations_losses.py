@@ -166,6 +166,13 @@ def test_the_verdict_lists_every_problem(monkeypatch: pytest.MonkeyPatch) -> Non
     assert str(caught.value).splitlines() == lines
 
 
+def test_with_a_handler_an_early_failure_hides_no_later_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    failures: list[CheckFailed] = []
+    taken = before(monkeypatch, "the job web in shop", found=(finding("imdsv1", "HttpTokens is optional"),))
+    taken.verify(within=0, on_failure=failures.append)
+    assert [str(one).split()[:2] for one in failures] == [["lost", "the"], ["new", "audit"]]
+
+
 def test_a_new_finding_fails_unless_it_is_waived_or_could_not_be_seen_before(monkeypatch: pytest.MonkeyPatch) -> None:
     taken = before(monkeypatch, found=(finding("imdsv1", "HttpTokens is optional"), finding("blind", "something")))
     with pytest.raises(CheckFailed, match=r"^new audit finding: imdsv1 on clients-2: HttpTokens is optional; [^\n]*$"):

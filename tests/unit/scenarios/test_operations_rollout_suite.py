@@ -15,8 +15,10 @@ from configurations import write
 
 from nomad_testkit import Example, Settings
 from nomad_testkit.baseline.acceptance import Acceptance
-from nomad_testkit.errors import DeployError, HostError
-from nomad_testkit.results.of_errors import failures_of
+from nomad_testkit.errors import CheckFailed, DeployError, HostError
+from nomad_testkit.plugin.night_request import SessionRequest
+from nomad_testkit.plugin.session import JUDGED_ALL, RESULTS
+from nomad_testkit.results.of_errors import failures_of, with_results
 from nomad_testkit.results.result import DEFECT, FAILED, Result
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.rollout import change as rollout_change
@@ -65,6 +67,7 @@ def test_a_failure_includes_the_difference_of_the_amis(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(rollout_change, "roll", roll)
     fakes: dict[str, Any] = {"diff_amis": diff_amis, "is_night": lambda _: False}
+    fakes["request_of"] = lambda _: SessionRequest()
     fakes["prepared_rehearsal"] = lambda *_, **__: nullcontext(Mock())
     fakes["aged"] = lambda _: nullcontext(Mock())
     for name, fake in fakes.items():
@@ -99,6 +102,7 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
         done.append("apply")
 
     monkeypatch.setattr(Upgrade, "roll_out", roll_out)
+    monkeypatch.setattr(bundled, "request_of", lambda _: SessionRequest())
     monkeypatch.setattr(rollout_change, "roll", lambda *_, **__: done.append("roll"))
     monkeypatch.setattr(bundled, "hasten_votes", lambda _: done.append("hasten"))
     monkeypatch.setattr(bundled, "prepared_rehearsal", lambda *_, **__: nullcontext(lambda: done.append("begin")))
@@ -109,6 +113,32 @@ def test_only_the_plan_comes_before_the_rehearsal_begins(
         cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance(), Upgrade(cluster, Mock()), MagicMock()
     )
     assert done == steps
+
+
+@pytest.mark.parametrize("stops", [False, True])
+def test_a_review_loses_none_of_the_failures_that_it_has_postponed(fake: Any, stops: bool) -> None:
+    @contextmanager
+    def rehearsal(*_: object, on_failure: Any, **__: object) -> Iterator[Any]:
+        yield Mock()
+        for name in ("drain", "peers"):
+            on_failure(with_results(CheckFailed(name), [Result(DEFECT, name, FAILED, name)]))
+        if stops:
+            raise DeployError("stopped")
+
+    fake(rollout_change, roll=Mock())
+    fake(bundled, prepared_rehearsal=rehearsal, aged=lambda _: nullcontext(Mock()), hasten_votes=Mock())
+    fake(bundled, request_of=lambda _: SessionRequest(is_review=True), is_night=lambda _: True)
+    host = SimpleNamespace(instance=SimpleNamespace(group="servers", image_id="ami-1"))
+    cluster: Any = SimpleNamespace(hosts=[host], has=lambda _: False)
+    request = Mock(node=Mock(stash={}, user_properties=[]))
+    upgrade = Upgrade(cluster, Mock(), route={"a": "refreshed"})
+    with pytest.raises(DeployError if stops else CheckFailed) as caught:
+        bundled.test_the_new_ami_replaces_the_old_one_and_nothing_is_lost(
+            cluster, Settings(), CHANGE, [], JobOptions(), (), Acceptance(), upgrade, request
+        )
+    found = request.node.stash[RESULTS] if stops else failures_of(caught.value, "")
+    assert ([one.subject for one in found], JUDGED_ALL in request.node.stash) == (["drain", "peers"], not stops)
+    assert request.node.user_properties == [("route", '{"a": "refreshed"}')]
 
 
 def test_an_old_configuration_that_fails_is_one_failure(

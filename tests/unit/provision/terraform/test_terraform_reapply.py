@@ -319,6 +319,7 @@ def test_a_refresh_is_awaited_with_its_hook_and_its_cancellation_is_a_failure(de
         scaling.cancel_instance_refresh(**group, WaitForTransitioningInstances=False)
         with pytest.raises(BrokenError, match="refresh of client is Cancelled"):
             wait_until("it", watch.look, deadline=Deadline.after(0))
+    assert watch.refreshed == {"group"}
 
 
 @pytest.mark.parametrize(("gone", "lost"), [(1, False), (2, True)])
