@@ -84,7 +84,7 @@ def raised_in(item: pytest.Item, call: pytest.CallInfo[None]) -> list[Result]:
     # Any other error, such as a lost connection, has stopped these tests too.
     is_summary = all(one.kind in (FACT, FINDING) or one.is_of_plan for one in failures)
     judges_all_first = module in _FAIL_AT_THEIR_END or (module and item.name == _OF_THE_UPGRADE)
-    has_judged_all = (judges_all_first and is_summary) or item.stash.get(JUDGED_ALL, False)
+    has_judged_all = (judges_all_first and is_summary) or JUDGED_ALL in item.stash
     if call.when == "setup" or (call.when == "call" and not has_judged_all):
         failures = [replace(one, stops_test=True) for one in failures]
     if module and call.when == "call" and item.name.partition("[")[0] in _NO_CLUSTER:
