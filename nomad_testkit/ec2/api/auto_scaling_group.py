@@ -429,7 +429,10 @@ class CloudAutoScalingGroup(FakeAutoScalingGroup):
             raise EC2ClientError(
                 "MissingInput", f"No default subnet for availability zones: {self.availability_zones}."
             )
-        members = [(state.instance.subnet_id, state.availability_zone) for state in self.active_instances()]
+        # AWS rebalances the zones afterwards. This group does not, so a successor takes its predecessor's place.
+        outgoing = self.refreshes[-1].outgoing if self.refreshes else []
+        staying = [state for state in self.active_instances() if state not in outgoing]
+        members = [(state.instance.subnet_id, state.availability_zone) for state in staying]
         return spread(count, [(subnet.id, subnet.availability_zone) for subnet in subnets], members)
 
     def _set_azs_and_vpcs(

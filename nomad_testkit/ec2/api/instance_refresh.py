@@ -116,6 +116,11 @@ class InstanceRefresh:
         return min(max(more, int(first and self._least() >= self._group.desired_capacity)), len(self._due()))
 
     @property
+    def outgoing(self) -> list[Any]:
+        """The members for which the `surplus` is launched."""
+        return self._due()[: self.surplus]
+
+    @property
     def delays_launches(self) -> bool:
         """Whether it has terminated a member so recently that on AWS the replacement would still be booting."""
         return self.status in ("InProgress", "RollbackInProgress") and time.monotonic() < self._launch_at

@@ -102,6 +102,14 @@ def test_batches_follow_the_healthy_percentages(
     assert not {*group.first} & {*group.ids()}
 
 
+@pytest.mark.parametrize("highest", [100, 170, 200])
+def test_a_refresh_that_launches_first_keeps_a_member_in_each_zone(lab: Lab, highest: int) -> None:
+    group = Group(lab, 3)
+    group.start(MinHealthyPercentage=100, MaxHealthyPercentage=highest)
+    group.work()
+    assert (group.status, len({one["AvailabilityZone"] for one in lab.members})) == ("Successful", 3)
+
+
 def test_a_refresh_waits_for_each_terminating_member(lab: Lab) -> None:
     group = Group(lab, 2)
     group.hook("TERMINATING")
