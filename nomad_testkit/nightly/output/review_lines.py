@@ -29,6 +29,10 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
         yield f"the base fails too: {quoted_briefly(causes[0], cause_first(causes[0].sentence, causes[0].results))}"
     elif causes:
         yield f"the base fails too, in {len(causes)} ways: {listed(map(topic_of, causes), _WIDTH)}"
+    if example.why_not_repeated:
+        yield redact(
+            f"the base may fail too: the rollout could not be repeated on it, since {example.why_not_repeated}"
+        )
     if left := left_to_night(example):
         why = "the hosts get nothing new" if set(left) - {"build", "ami"} else "the template's inputs are the same"
         yield f"left to the night: {', '.join(left)}, since {why}"

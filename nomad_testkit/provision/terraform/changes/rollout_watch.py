@@ -18,6 +18,7 @@ from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.steps import draining, note_hosts, step
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
+from nomad_testkit.provision.terraform.changes.new_servers import NewServers
 from nomad_testkit.provision.terraform.changes.regrouping import tag_at_once
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.targets.aws.capacity import capacity_of
@@ -47,6 +48,9 @@ class RolloutWatch:
         self.before = {host.instance_id: host for host in cluster.hosts}
         self.quorum_lost: dict[AgentName, str] = {}
         """For each agent that has lost its quorum at some time, what was seen."""
+        self.refreshed: set[str] = set()
+        """The auto scaling groups whose instance refresh has started since."""
+        self.new_servers = NewServers(cluster, self.before)
         self._seen = dict(self.before)
         self._tagged: set[Group] = set()
         self._steps: dict[tuple[str, str], ExitStack] = {}
@@ -81,9 +85,13 @@ class RolloutWatch:
         names = {group.asg_name: group.name for group in groups if group.asg_name}
         # In this order: a refresh that has ended leaves nothing for the later requests to miss.
         refreshes = {name: self._refresh(name) for name in names}
+        for name, refresh in refreshes.items():
+            if refresh and refresh["InstanceRefreshId"] not in self._earlier:
+                self.refreshed.add(name)
         described = list(scaling_groups_named(self._scaling, names))
         states = {one["InstanceId"]: one["LifecycleState"] for group in described for one in group["Instances"]}
         self.cluster.refresh()
+        self.new_servers.look(_ANSWER_SECONDS)
         self._check_quorum()
         self._follow(states)
         waits = [
