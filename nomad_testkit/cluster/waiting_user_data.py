@@ -52,7 +52,7 @@ class WaitingUserData:
         if not now and self._clock() < self._next_look:
             return
         groups: dict[str, list[tuple[str, Host]]] = {}
-        for name, host in hosts:
+        for name, host in sorted(hosts, key=lambda named: named[0]):  # two clusters that fail alike read alike
             if host.instance_id not in self._ended:
                 groups.setdefault(host.instance.group, []).append((name, host))
         answers, _ = ask_within(_BOUND_SECONDS, {group: partial(self._first, some) for group, some in groups.items()})

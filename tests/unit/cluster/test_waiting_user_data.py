@@ -156,5 +156,5 @@ def test_one_waiting_host_stands_for_its_group(fake: Any) -> None:
     watch.look(hosts)
     watch.look(hosts)
     watch.look(hosts, now=True)
-    assert watch.seen == "on web-2 and db-0, it waits; it has no output"
+    assert watch.seen == "on db-0 and web-2, it waits; it has no output"
     assert [one.unit_state.call_count for _, one in hosts] == [1, 2, 2, 0, 2]
