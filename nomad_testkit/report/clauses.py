@@ -9,7 +9,8 @@ from nomad_testkit.words import cut_middle
 _ROW = 120
 _LONGEST_CLAUSE = 2000
 """Only one that quotes a program's output without any limit is that long."""
-_MARKS = re.compile(r"`[^`]*`|[()]|; ")
+_MARKS = re.compile(r"""`[^`]*`|"[^"]*"|(?<= )'[^']*'|[()]|; """)
+"""Quotations, which are skipped, parentheses, and the end of a clause."""
 
 
 def clause_lines(sentence: str, indent: str = "      ") -> list[str]:
