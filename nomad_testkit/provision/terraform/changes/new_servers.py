@@ -16,7 +16,7 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT
 from nomad_testkit.cluster.join_obstacles import LASTING_SECONDS
-from nomad_testkit.cluster.log_lines import errors_in, stamp_seconds
+from nomad_testkit.cluster.log_lines import Level, Message, errors_in, stamp_seconds
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
@@ -94,7 +94,7 @@ class Explanation:
     """What is known about an outsider."""
 
     clauses: Sequence[str]
-    """The fact, and then a quote from each side."""
+    """The fact, and then a quote from each side that has one."""
     logs: str
     may_be_slow: bool
     """Whether nobody has refused it, and the cluster's first hosts needed more time than it had."""
@@ -105,9 +105,9 @@ def explain(cluster: Cluster, outsider: Outsider, members: Sequence[Host]) -> Ex
     host, agent = outsider.host, outsider.agent
     refusals = {member.name: errors for member in members if (errors := _errors_about(host, member, agent))}
     clauses = [f"the new server {host.name} never became a member of {agent.title()} in {outsider.seconds:.0f} s"]
-    clauses += _own_state(host, agent)
     for name, errors in list(refusals.items())[:1]:
         clauses.append(f"{agent.title()} on {name} logs about it: {errors[0]}")
+    clauses += _own_state(host, agent, members)
 
     lines = [stuck_hosts([(host.name, host)], as_target(cluster.target)).strip()]
     for name, errors in refusals.items():
@@ -116,8 +116,10 @@ def explain(cluster: Cluster, outsider: Outsider, members: Sequence[Host]) -> Ex
     return Explanation(clauses, "\n".join(lines), may_be_slow)
 
 
-def _own_state(host: Host, agent: AgentName) -> Iterator[str]:
-    if errors := errors_in(last_messages(host, agent), _QUOTE_WIDTH):
+def _own_state(host: Host, agent: AgentName, members: Sequence[Host]) -> Iterator[str]:
+    """Quote why its agent exits, or an error about a member. An agent without a cluster logs many others."""
+    relevant = [one for one in last_messages(host, agent) if one.level == Level.FATAL or _mentions(one, members)]
+    if errors := errors_in(relevant, _QUOTE_WIDTH):
         yield f"its {agent.title()} logs: {errors[0]}"
     with suppress(HostError):
         if host.unit_state(USER_DATA_UNIT).active == "activating":
@@ -125,11 +127,16 @@ def _own_state(host: Host, agent: AgentName) -> Iterator[str]:
 
 
 def _errors_about(host: Host, member: Host, agent: AgentName) -> list[str]:
-    """List the errors of a member that have a host's id or address. An earlier host may have had that address."""
-    names = "|".join(map(re.escape, (host.instance_id, *sorted(host.addresses))))
-    mention, launched = re.compile(rf"(?<![\w.])({names})(?!\w)"), stamp_seconds(host.instance.launched)
-    about_it = [one for one in last_messages(member, agent) if one.at >= launched and mention.search(one.text)]
+    """List the errors of a member about a host since its launch: an earlier host may have had its address."""
+    launched = stamp_seconds(host.instance.launched)
+    about_it = [one for one in last_messages(member, agent) if one.at >= launched and _mentions(one, [host])]
     return errors_in(about_it, _QUOTE_WIDTH)
+
+
+def _mentions(message: Message, hosts: Sequence[Host]) -> bool:
+    """Return whether a message has the id or an address of one of some hosts."""
+    names = [name for host in hosts for name in (host.instance_id, *host.addresses)]
+    return any(re.search(rf"(?<![\w.]){re.escape(name)}(?!\w)", message.text) for name in names)
 
 
 def _usual_seconds(cluster: Cluster) -> float:

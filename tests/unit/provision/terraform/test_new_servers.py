@@ -62,7 +62,10 @@ def rollout(fake: Any) -> Rollout:
 
 def test_a_refused_server_is_named_with_the_errors_of_both_sides(rollout: Rollout) -> None:
     rollout.launch(3, 20)
-    rollout.logs["servers-3", "consul"] = [Message("[WARN] agent: Join cluster failed", Level.WARNING, LAUNCHED)]
+    rollout.logs["servers-3", "consul"] = [
+        Message("[WARN] agent: Failed to join 10.0.0.0:8301", Level.WARNING, LAUNCHED),
+        Message("[ERROR] agent: Failed to check for updates", Level.ERROR, LAUNCHED),
+    ]
     rollout.logs["servers-0", "consul"] = [
         Message("[ERROR] of the last host with the address 10.0.0.3", Level.ERROR, LAUNCHED - 1),
         Message(REFUSAL, Level.ERROR, LAUNCHED + 1),
@@ -71,8 +74,8 @@ def test_a_refused_server_is_named_with_the_errors_of_both_sides(rollout: Rollou
     failure, message = rollout.lose_quorum()
     assert failure.cause.split("; ") == [
         "the new server servers-3 never became a member of Consul in 20 s",
-        "its Consul logs: [WARN] agent: Join cluster failed",
         f"Consul on servers-0 logs about it: {REFUSAL}",
+        "its Consul logs: [WARN] agent: Failed to join 10.0.0.0:8301",
         "Nomad has lost its quorum",
     ]
     assert message.splitlines()[1:] == ["servers-3 says", "Consul on servers-0 logs about servers-3:", f"    {REFUSAL}"]
