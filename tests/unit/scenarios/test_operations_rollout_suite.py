@@ -179,9 +179,13 @@ def test_after_a_lost_grant_the_rollout_gets_a_new_cluster(
         yield
         done.append("destroy")
 
-    losing = Mock(why_too_small="", warnings=[], failures=[], apply_around_hosts=lambda _, start_over: start_over())
+    losing = Mock(
+        why_too_small="", warnings=[], failures=[], replaced=[], apply_around_hosts=lambda _, start_over: start_over()
+    )
     monkeypatch.setattr(Change, "of", lambda *_: CHANGE)
-    monkeypatch.setattr(Change, "upgrade", Mock(side_effect=[losing, Mock(why_too_small="the test ends here")]))
+    monkeypatch.setattr(
+        Change, "upgrade", Mock(side_effect=[losing, Mock(why_too_small="the test ends here", replaced=[])])
+    )
     monkeypatch.setattr(bundled, "open_target", lambda *_, **__: nullcontext())
     monkeypatch.setattr(bundled, "own_cluster", own_cluster)
     monkeypatch.setattr(bundled, "may_leave", lambda _: True)
