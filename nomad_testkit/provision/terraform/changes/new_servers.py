@@ -20,6 +20,7 @@ from nomad_testkit.cluster.log_lines import Level, Message, errors_in, stamp_sec
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.state import ask_within
 from nomad_testkit.cluster.stuck_hosts import stuck_hosts
+from nomad_testkit.cluster.waiting_user_data import describe
 from nomad_testkit.errors import HostError
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Clock
@@ -124,6 +125,7 @@ def _own_state(host: Host, agent: AgentName, members: Sequence[Host]) -> Iterato
     with suppress(HostError):
         if host.unit_state(USER_DATA_UNIT).active == "activating":
             yield "its user data still runs"
+            yield from describe(host)
 
 
 def _errors_about(host: Host, member: Host, agent: AgentName) -> list[str]:

@@ -29,6 +29,7 @@ class Rollout:
         self.watched = new_servers.NewServers(self.cluster, [self.servers[0].instance_id], self.clock)
         fake(new_servers, last_messages=lambda one, agent: self.logs.get((one.name, agent), []))
         fake(new_servers, stuck_hosts=lambda hosts, _: f"\n{hosts[0][0]} says", as_target=stub())
+        fake(new_servers, describe=lambda _: ["it waits in `a`"])
         fake(settling, diagnosis=lambda _: "", step=stub())
 
     def _server(self, number: int) -> Any:
@@ -89,7 +90,7 @@ def test_more_time_is_only_advised_for_a_server_that_had_little(
     rollout.launch(3, seconds, "consul")
     rollout.servers[1].unit_state.return_value.active = "activating"
     failure, _ = rollout.lose_quorum()
-    assert f"a member of Nomad in {seconds} s; its user data still runs; " in failure.cause
+    assert f"a member of Nomad in {seconds} s; its user data still runs; it waits in `a`; " in failure.cause
     assert ("instance_warmup" in failure.cause, "instance_warmup" in failure.remedy) == (False, is_advised)
 
 
