@@ -14,7 +14,6 @@ from nomad_testkit.bundled_suites import ROLLOUT, module_named
 from nomad_testkit.events import Progress
 from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.nightly.output.cause_first import cause_first
-from nomad_testkit.nightly.output.folding import once_for_all_groups
 from nomad_testkit.nightly.request import write_artifact
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import shortened
@@ -110,7 +109,7 @@ class Screen:
         """Show those of an example's failures that were not shown yet."""
         new = [one for one in failures if (example, one.id, reason_of(one)) not in self._failed]
         self._failed.update((example, one.id, reason_of(one)) for one in new)
-        causes = list(dict.fromkeys(map(_sentence, once_for_all_groups(new))))
+        causes = list(dict.fromkeys(map(_sentence, new)))
         if len(causes) > _MOST_AT_ONCE:
             causes[_MOST_AT_ONCE:] = [f"{len(causes) - _MOST_AT_ONCE} more, which the verdict has"]
         for cause in causes:

@@ -11,7 +11,6 @@ from judged_nights import closing_lines, facts, judged_night
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.nightly.accepting import chosen_failures
-from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.session import launcher
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.results.acceptances import utc_today
@@ -101,7 +100,5 @@ def test_the_edit_comes_before_its_finding():
     ],
 )
 def test_a_finding_on_several_groups_is_told_once(results, others):
-    live = list[str]()
-    Screen(live.append, verbose=False).failures("", results)
-    for (text,) in (entries(results), live):
-        assert (text.count("the audit now reports"), f"likewise {others}" in text) == (1, True)
+    (text,) = entries(results)
+    assert (text.count("the audit now reports"), f"likewise {others}" in text) == (1, True)
