@@ -149,6 +149,8 @@ class Review:
     """Whether the branch only undoes what has made the nights red, and so starts from the last good night."""
     is_judged_again: bool = False
     """Whether it has the results of a red review, since which only acceptances were added."""
+    also_edited: Sequence[str] = ()
+    """The changed files that no difference accounts for."""
 
 
 @dataclass

@@ -16,7 +16,6 @@ from nomad_testkit.files.scratch import users_path
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.objections import noun_of, objections
-from nomad_testkit.nightly.output.other_edits import other_edits
 from nomad_testkit.nightly.output.review_lines import (
     change_lines,
     example_lines,
@@ -68,7 +67,7 @@ def closing_of(summary: Summary) -> Closing:
 
 
 def _also_edited(night: Night) -> list[Remark]:
-    files = redact(", ".join(other_edits(night)))
+    files = redact(", ".join(night.review.also_edited)) if night.review else ""
     return [Remark("also edited", files, "", is_edit=True, is_last=True)] if files else []
 
 

@@ -13,7 +13,6 @@ from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.night import ExampleRun, Night, Step
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.news import differences_of
-from nomad_testkit.nightly.output.other_edits import other_edits
 from nomad_testkit.nightly.output.review_lines import inherited_failures, left_to_night, reused_suites
 from nomad_testkit.nightly.output.summary import ExampleSummary, StepFailure, Summary
 from nomad_testkit.nightly.request import write_artifact
@@ -169,7 +168,7 @@ def _of_review(night: Night) -> dict[str, Any] | None:
         "base": review.base.ref,
         "commit": review.base.commit,
         "changed": sorted(review.change.parts),
-        "also_edited": other_edits(night),
+        "also_edited": list(review.also_edited),
         "called_for_build": list(review.change.build_reasons),
         "revert": review.is_revert,
         "left_to_night": left,

@@ -16,6 +16,7 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Night, Review
 from nomad_testkit.nightly.output.files import begin_outputs
+from nomad_testkit.nightly.output.other_edits import other_edits
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import validated
 from nomad_testkit.nightly.project import Project
@@ -278,6 +279,12 @@ class ReviewMode(Mode):
             except OSError as error:
                 self.night.warnings.append(f"no review can reuse the base's rollout: {error}")
         return rollout
+
+    def end(self) -> None:
+        """Read the edited files while the snapshot exists: the last screen is printed after that."""
+        if review := self.night.review:
+            with self.night.only_warning("the edited files cannot be listed"):
+                review.also_edited = other_edits(self.night)
 
     def keep(self) -> None:
         """Keep the AMIs of this review's two sides, and no configuration."""

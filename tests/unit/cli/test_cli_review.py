@@ -138,6 +138,12 @@ def test_an_edit_without_effect_is_named(added, is_said):
     assert ("shows no change from infra/main.tf" in screen()) == is_said
 
 
+def test_an_edit_that_no_line_accounts_for_ends_the_changes():
+    save({"infra/boot.sh": "second", "infra/more.tf": 'output "a" {\n  value = 1\n}\n'})
+    lines = [line for line in screen().splitlines() if line.startswith(("changed", "also edited"))]
+    assert ("the output a" in lines[0], lines[1:]) == (True, ["also edited: infra/boot.sh"])
+
+
 def test_the_base_is_tested_once_and_shares_its_ami(nights, sessions):
     commit_all(Path(), then_branch="change")
     save({"infra/boot.sh": "second"})
