@@ -42,7 +42,10 @@ def other_edits(night: Night) -> list[str]:
     for line in edited_lines(top, night.review.base.commit):
         edits.setdefault(line.file, []).append(line)
     files = [name for name in night.review.change.files if name not in of_jobs]
-    prefixes = _prefixes(runs) if any(name.endswith(_TERRAFORM) for name in files) else {}
+    of_terraform = [name for name in files if name.endswith(_TERRAFORM)]
+    for name in set(of_terraform) - edits.keys():  # git does not track it yet
+        edits[name] = [EditedLine(name, number, f"+{line}") for number, line in enumerate(_lines(top / name), 1)]
+    prefixes = _prefixes(runs) if of_terraform else {}
     return [
         name
         for name in files
@@ -86,10 +89,7 @@ def is_accounted_for(
 
 def _edited_blocks(file: Path, edits: Sequence[EditedLine]) -> Iterator[list[str]]:
     """Yield the type and the labels of the block of each edit."""
-    try:
-        lines = file.read_text(errors="replace").split("\n")
-    except OSError:  # the branch has deleted it
-        lines = []
+    lines = _lines(file)
     removed: dict[int, str] = {}
     for edit in edits:
         if edit.signed.startswith("-") and _BLOCK.match(edit.signed[1:]):
@@ -99,6 +99,13 @@ def _edited_blocks(file: Path, edits: Sequence[EditedLine]) -> Iterator[list[str
         )
         start = next(filter(None, map(_BLOCK.match, reversed(above))), None)
         yield [start[1], *re.findall(r'"([^"]*)"', start[2])] if start else [""]
+
+
+def _lines(file: Path) -> list[str]:
+    try:
+        return file.read_text(errors="replace").split("\n")
+    except OSError:  # the branch has deleted it
+        return []
 
 
 def _is_changed(block: Sequence[str], prefixes: Sequence[str], differences: Collection[Difference]) -> bool:
