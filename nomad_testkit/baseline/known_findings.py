@@ -50,7 +50,7 @@ class Findings:
 
     def covering(self, key: str, other: Findings) -> str | None:
         """Return the key of the finding that covers one of another audit; None if that is new."""
-        if unchecked := not_checked(rule_of(key)).keys() & self.facts.keys():
+        if key not in self.facts and (unchecked := not_checked(rule_of(key)).keys() & self.facts.keys()):
             return unchecked.pop()
         earlier = [one for one in self.facts if rule_of(one) == rule_of(key)]
         if not (other.subjects(key) and all(map(self.subjects, earlier))):

@@ -12,7 +12,7 @@ from nomad_testkit.audit.result import apply_waivers
 from nomad_testkit.baseline.comparison import compare, has_finding
 from nomad_testkit.baseline.known_findings import Findings, Newcomers
 from nomad_testkit.baseline.record import FINDINGS, Group, Identity, Record
-from nomad_testkit.baseline.sources.findings import finding_result, values_of
+from nomad_testkit.baseline.sources.findings import finding_result, not_checked, values_of
 from nomad_testkit.results.acceptances import Accepted, accepting
 from nomad_testkit.results.subject import Subject
 from nomad_testkit.scenarios.rollout.rehearsal import new_findings
@@ -110,3 +110,13 @@ def test_an_accepted_closed_port_stays_accepted_with_one_more_security_group():
     then = failure(8301, groups=ONE)
     accepted = [Accepted(then.id, then.values, "Known.")]
     assert [bool(accepting(failure(port, groups=TWO), accepted, date.min)) for port in (8301, 8302)] == [True, False]
+
+
+def test_a_rule_that_missed_some_hosts_still_shows_a_known_finding_getting_worse():
+    old, new = (
+        group(of_agent("open-files-limit", "nomad", found=f"nomad may open {one} files")) for one in (8192, 256)
+    )
+    old = replace(
+        old, sections={**old.sections, FINDINGS: {**old.sections[FINDINGS], **not_checked("open-files-limit")}}
+    )
+    assert of_findings(stored(web=old), stored(web=new)) == ["regression"]
