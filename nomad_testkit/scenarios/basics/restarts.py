@@ -21,7 +21,7 @@ from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.scenarios.basics.attempts import Attempt, Stopped, concluded, run_all, until
-from nomad_testkit.scenarios.basics.supervisors import Supervised, reconnect
+from nomad_testkit.scenarios.basics.supervisors import Supervised, reconnect, resume_gossip
 from nomad_testkit.scenarios.basics.workload import LOST, RESTARTED, Workload
 from nomad_testkit.scenarios.reboot.next_boot import remember_starts
 from nomad_testkit.wait import Broken, Ok, Pending, causes_in
@@ -222,4 +222,6 @@ class _Restarts:
         return named | able(self._cluster, host) | belongings(self._cluster, host)
 
     def _has_all(self, host: Host, before: set[str]) -> str:
+        if host in self._cluster.nomad_servers:
+            resume_gossip(host, self._cluster.nomad_servers)
         return until(lambda: judge_possessions(before, self._possessions(host, abilities))).value

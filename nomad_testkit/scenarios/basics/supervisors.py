@@ -236,6 +236,21 @@ def reconnect(client: Host) -> None:
         client.nomad.leader()
 
 
+def resume_gossip(server: Host, peers: Sequence[Host]) -> None:
+    """Let a peer that still lists a restarted Nomad server as alive synchronize with it now.
+
+    A server that returns before it is missed, and before Serf has saved its peers, knows none of them. It then has no
+    leader until one of them picks it for the next synchronization, which may take several minutes.
+    """
+    with suppress(AgentApiError):  # then the wait for its leader decides
+        if len(own := server.nomad.members()) > 1:
+            return
+        for peer in (one for one in peers if one != server):
+            for member in peer.nomad.members():
+                if member["Name"] == own[0]["Name"] and member["Status"] == "alive":
+                    peer.nomad.put(f"/v1/agent/join?address={member['Addr']}:{member['Port']}", None)
+
+
 def program_in(output: str) -> str:
     r"""Return the program of supervisord whose process is an agent or one of its ancestors.
 

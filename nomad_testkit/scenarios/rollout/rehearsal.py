@@ -350,7 +350,7 @@ class Baseline:
         new = [one for one in new_findings(self.report.findings, found) if not accepted.covers_finding(one)]
         if self.record:
             newcomers = Newcomers.since(self.record, groups.values())
-            new = [one for one in new if not newcomers.bring(values_of(one))]
+            new = [one for one in new if not newcomers.bring(values_of(one), one.found)]
         result = apply_waivers(Report(tuple(new)), waivers, groups)
         entries = [entry for entry in result.entries() if entry.fails(strict=True)]
         losses = [
