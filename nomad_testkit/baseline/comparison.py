@@ -41,7 +41,7 @@ from nomad_testkit.baseline.settings.echoes import without_echoes
 from nomad_testkit.baseline.settings.of_agents import AgentSettings
 from nomad_testkit.baseline.settings.of_units import compare_units, under_one_subject
 from nomad_testkit.baseline.sources.agents import VERSION, respelled
-from nomad_testkit.baseline.sources.findings import rule_of
+from nomad_testkit.baseline.sources.findings import finding_value, rule_of
 from nomad_testkit.baseline.views.alignment import aligned
 from nomad_testkit.baseline.views.comparison import compare_view
 from nomad_testkit.redaction import HIDDEN
@@ -266,7 +266,7 @@ def _judged_finding(one: Difference, group: Group, newcomers: Newcomers, of_new_
         return one
     # A rule of the whole cluster, such as one of quorums, may report the new group's defect on an old one too.
     is_shared = values.severity == "warning" and one.key in of_new_groups and rule_of(one.key) in _rules_of_clusters()
-    stays_a_warning = one.old is None and (is_shared or newcomers.bring(values))
+    stays_a_warning = one.old is None and (is_shared or newcomers.bring(values, finding_value(one.key)))
     return replace(one, is_loss=one.is_loss and not stays_a_warning, about=values.described_subjects())
 
 

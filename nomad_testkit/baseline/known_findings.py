@@ -93,13 +93,15 @@ class Newcomers:
         agents = [agent for agent in ("consul", "nomad") if f"{CONFIG} {agent}" not in had]
         return cls(agents, set(groups) - record.groups.keys())
 
-    def bring(self, finding: FindingValues) -> bool:
-        """Return whether a finding is a warning about nothing but them."""
+    def bring(self, finding: FindingValues, text: str) -> bool:
+        """Return whether a finding is a warning about nothing but them. That of a user's rule has only its text."""
+        if not finding.subjects:
+            return finding.severity == "warning" and not set(re.findall(r"\w+", text)).isdisjoint(self.agents)
         are_new = [
             one.agent in self.agents or one.sender in self.groups or one.receiver in self.groups
             for one in finding.subjects
         ]
-        return finding.severity == "warning" and bool(are_new) and all(are_new)
+        return finding.severity == "warning" and all(are_new)
 
 
 def with_todays_groups(group: Group, names: Mapping[str, str]) -> Group:

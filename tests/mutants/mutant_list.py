@@ -575,8 +575,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("baseline/known_findings.py", "known_findings"): [
         ("Findings.covering", "if all(keys)", "if any(keys)"),
         ("Findings.covering", 'other.values[key].severity == "error"', "False"),
-        ("Newcomers.bring", 'finding.severity == "warning" and ', ""),
-        ("Newcomers.bring", "bool(are_new) and ", ""),
+        ("Newcomers.bring", 'finding.severity == "warning" and all', "all"),
+        ("Newcomers.bring", 'finding.severity == "warning" and not', "not"),
     ],
     ("nightly/output/folding.py", "folding"): [
         ("_edits_behind", "if not own:", "if False:"),

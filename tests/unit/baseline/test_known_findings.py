@@ -78,13 +78,15 @@ def test_a_night_and_a_rollout_go_by_its_values(before, now, expected):
         (closed("batch", "web", severity="error"), False),
         (closed("web", "web"), False),
         (Finding("own", "warning", ("web-0",), "it has no subject", ""), False),
+        (Finding("own", "warning", ("web-0",), "consul has no backup", ""), True),
+        (Finding("own", "error", ("web-0",), "consul has no backup", ""), False),
     ],
 )
 def test_only_a_warning_about_a_new_agent_or_group_stays_a_warning(finding, is_newcomers):
     old = stored(web=group())
     new = stored(web=group(finding, agents=("nomad", "consul")), batch=replace(group(), roles=()))
     assert of_findings(old, new) == ["new" if is_newcomers else "regression"]
-    assert Newcomers.since(old, new.groups).bring(values_of(finding)) == is_newcomers
+    assert Newcomers.since(old, new.groups).bring(values_of(finding), finding.found) == is_newcomers
 
 
 def test_a_group_that_is_gone_or_renamed_brings_no_finding():
