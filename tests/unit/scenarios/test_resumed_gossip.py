@@ -1,3 +1,4 @@
+# mypy: allow-untyped-defs, allow-untyped-calls
 """A restarted Nomad server that knows no peer is only introduced by one that would soon do that by itself."""
 
 from types import SimpleNamespace
@@ -32,7 +33,7 @@ def server(calls, **statuses):
     ],
 )
 def test_only_a_peer_that_lists_it_as_alive_joins_it(own, of_peer, expected):
-    calls = []
+    calls: list[str] = []
     restarted = server(calls, **own)
     resume_gossip(restarted, [restarted, server(calls, **of_peer)])
     assert calls == expected
