@@ -7,6 +7,8 @@ from pathlib import Path
 
 from nomad_testkit.files.ownership import return_to_caller
 
+ARTIFACTS = "nomad-artifacts"
+
 
 def owner_only(path: str | os.PathLike[str], flags: int) -> int:
     """Open a file for its owner alone; for the `opener` of `open`.
@@ -53,6 +55,8 @@ def private_folder(path: Path) -> Path:
         if not folder.is_dir():
             folder.mkdir(mode=0o700, exist_ok=True)
             return_to_caller(folder)
+            if folder.name == ARTIFACTS:  # it has the hosts' logs, and is usually in a repository
+                write_private(folder / ".gitignore", "*\n")
     return path
 
 
