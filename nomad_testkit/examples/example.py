@@ -12,6 +12,8 @@ from types import MappingProxyType
 from typing import Any, ClassVar, Self
 
 from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean, errors_as, near_miss
+from nomad_testkit.examples.declared import DeclaredCluster
+from nomad_testkit.examples.declared_hosts import scripts_of, tables_of
 from nomad_testkit.examples.folders import FILE, files_in, find_folder
 from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts, Roles, check_roles
@@ -96,6 +98,8 @@ class Example:
     """The variables that `replace` was called with."""
     docker: bool = field(default=False, kw_only=True)
     """Whether its hosts need Docker and the CNI plugins, which the target's own image then has."""
+    declared: DeclaredCluster | None = field(default=None, kw_only=True, repr=False)
+    """The team's clients, if its file declares those instead of groups of hosts."""
 
     @property
     def name(self) -> str:
@@ -157,13 +161,16 @@ class Example:
             raise ExampleError(f"{file} cannot be read: {error}") from error
         except ValueError as error:
             raise ExampleError(f"{file} is not TOML: {error}") from error
-        tables = read_table(file, "", _File, document)
+        declared = DeclaredCluster.read(file, document) if DeclaredCluster.is_in(document) else None
+        tables = read_table(file, "", _File, tables_of(declared) if declared else document)
         declarations = {name: Variable.declared(file, name, table) for name, table in tables.variables.items()}
         groups = {name: _group(file, name, table) for name, table in tables.groups.items()}
         if not groups:
             raise example_error(file, "groups", "none", "at least one table such as [groups.servers]")
         check_roles(file, tables.roles, groups)
         scripts = {name: _script(file, name, group.user_data) for name, group in groups.items() if group.user_data}
+        if declared:
+            scripts = scripts_of(declared)
         tables.security.check(file, scripts)
         return cls(
             folder=folder,
@@ -173,6 +180,7 @@ class Example:
             description=tables.description,
             security=tables.security,
             docker=tables.docker,
+            declared=declared,
             _groups=groups,
             _scripts=scripts,
         )._checked()
@@ -322,7 +330,7 @@ class Example:
             inputs["user_data"] = expand_user_data(self._scripts[name], values)
         module = read_table(self.file, key, MODULES[table.module], inputs, owner=table.module)
         for input_, found, expected in module.faults():
-            file = self.folder / table.user_data if input_ == "user_data" else self.file
+            file = self.folder / table.user_data if input_ == "user_data" and table.user_data else self.file
             raise example_error(file, f"{key}.{input_}", found, expected)
         rules: dict[str, ExtraRules] = {}
         policies: dict[str, str] = {}

@@ -33,7 +33,8 @@ def chosen_example(settings: Settings, default: str) -> Example:
 
 def _for_this_machine(example: Example, settings: Settings) -> Example:
     """On ARM, give a bundled example instance types that can launch the AMIs which are built there."""
-    if settings.target != "embedded" or platform.machine() != "aarch64" or example.folder.parent != examples_dir():
+    has_our_types = example.declared or example.folder.parent == examples_dir()
+    if settings.target != "embedded" or platform.machine() != "aarch64" or not has_our_types:
         return example
     names = [name for name, declared in example.declarations.items() if declared.type == "instance-type"]
     return example.replace(**{name: example.variables[name].replace("t3.", "t4g.") for name in names})
