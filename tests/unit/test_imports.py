@@ -55,7 +55,12 @@ INSIDE = {
     "test_cluster": (
         "targets.base agents.agent scenarios.actions checks.entry plugin.audit_hooks "
         "scenarios.jobs.verdicts suite.own_jobs targets.aws.scaling_groups plugin.baseline_hooks "
-        "scenarios.balancers.services scenarios.balancers.verdicts scenarios.sizes suite.late_failures"
+        "scenarios.balancers.services scenarios.balancers.verdicts scenarios.sizes suite.late_failures "
+        "scenarios.jobs.misfits suite.declared_jobs"
+    ),
+    "declared_jobs": (
+        "baseline.record events plugin.baseline_hooks plugin.night_request results.result scenarios.jobs.rounds "
+        "scenarios.jobs.rows scenarios.jobs.selection scenarios.jobs.sources scenarios.jobs.submission suite.own_jobs"
     ),
     "late_failures": "plugin.session results.of_errors results.result",
     "own_jobs": (
@@ -66,7 +71,8 @@ INSIDE = {
     "test_compare": (
         "baseline.comparison baseline.difference baseline.observer baseline.record plugin.baseline_hooks "
         "plugin.judging plugin.session scenarios.views baseline.host_news scenarios.glance plugin.review_hooks "
-        "plugin.teardowns suite.own_jobs scenarios.jobs.view provision.terraform.hosts.identities"
+        "plugin.teardowns suite.own_jobs scenarios.jobs.view provision.terraform.hosts.identities "
+        "plugin.night_request scenarios.jobs.misfits scenarios.jobs.selection"
     ),
     "test_backups": "suite.own_clusters",
     "test_encrypted": (
