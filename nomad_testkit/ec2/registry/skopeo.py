@@ -16,6 +16,7 @@ from nomad_testkit.redaction import redact
 
 STDIN = "/dev/stdin"
 """The path for the file that `copy` gets: it may have no name, or one with a colon, which skopeo cannot take."""
+_PATIENCE = "30s"
 _FATAL = re.compile(r'level=fatal msg=(".*")')
 
 
@@ -44,6 +45,15 @@ class Skopeo:
         )
         if ended.returncode:
             raise ImageError(redact(_reason(ended.stderr)) or f"skopeo exited with status {ended.returncode}")
+
+    def is_unknown(self, image: Reference) -> bool:
+        """Return whether an image's own registry responds, with the error MANIFEST_UNKNOWN of the OCI's API."""
+        ended = complete(
+            *(*self.launcher, "skopeo", "--command-timeout", _PATIENCE, "inspect", "--raw", f"docker://{image.full}"),
+            error=ImageError,
+            env=self.environment,
+        )
+        return bool(ended.returncode) and "manifest unknown" in _reason(ended.stderr)
 
 
 def _reason(stderr: str) -> str:

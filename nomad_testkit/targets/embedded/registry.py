@@ -135,6 +135,12 @@ class Registry:
     def _publish(self, image: Reference) -> None:
         self._ec2.registry("publish_image", name=image.full)
 
+    def is_unknown(self, image: Reference) -> bool:
+        """Return whether an image is not loaded, and its own registry responds that it does not have it."""
+        with suppress(TestkitError):  # then nothing is known
+            return not (is_api_name(image.host) or str(image) in self.images()) and self._skopeo.is_unknown(image)
+        return False
+
     def load_missing(self, images: list[Reference]) -> None:
         """Load the images that are not loaded yet; one that cannot be loaded is reported as progress."""
         state = self._ec2.registry("container_images")
