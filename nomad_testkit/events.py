@@ -126,6 +126,7 @@ class JobEvent:
     reason: str = ""
     """The core of `cause`, if it has failed; also if that is not judged, since it may be the test's fault."""
     has_crashed: bool = False
+    remedy: str = ""
 
     @property
     def is_judged(self) -> bool:

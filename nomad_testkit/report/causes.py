@@ -177,7 +177,7 @@ def _where_and_remedy(cause: Failure) -> str:
     """Return the line below a failure that has tests."""
     first, *others = cause.tests
     more = f" and {len(others)} more" if others else ""
-    remedies = [f"remedy: {remedy}" for remedy in cause.remedies]
+    remedies = [f"remedy: {remedy}".replace("\n", "\n      ") for remedy in cause.remedies]
     # A note of several lines is an excerpt of a log, which the test's own section shows.
     remedies += [note for note in first.notes if "\n" not in note]
     return bounded(f"   in {short(first.nodeid)}{more}{''.join(f'; {one}' for one in remedies)}")

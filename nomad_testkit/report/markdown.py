@@ -55,7 +55,9 @@ def _failure(failure: Objection, links: Links, label: str = "", indent: str = ""
         yield from _code(culprit.lines[1:], f"{indent}  ")
     yield from (f"{indent}- {_text(note)}" for note in failure.notes)
     if failure.remedy:
-        yield f"{indent}- remedy: {_text(failure.remedy)}"
+        remedy, *to_paste = failure.remedy.splitlines()
+        yield f"{indent}- remedy: {_text(remedy)}"
+        yield from _code(to_paste, f"{indent}  ")
     if failure.accept:
         yield f"{indent}- to accept {failure.what_is_accepted}: `{failure.accept}`"
 

@@ -139,7 +139,8 @@ def _failure_lines(failures: Sequence[Objection], *, is_brief: bool) -> Iterator
         if len(failures) <= _MOST_REMEDIES:
             yield from (bounded(f"   {note}") for note in one.notes)
             remedies = dict.fromkeys(part.remedy for part in entry[: 1 + _MOST_SYMPTOMS] if part.remedy)
-            yield from (bounded(f"   remedy: {remedy}") for remedy in remedies)
+            for first, *to_paste in map(str.splitlines, remedies):
+                yield from map(bounded, [f"   remedy: {first}", *(f"      {line}" for line in to_paste)])
         if one.accept and not ids:
             yield f"   to accept {one.what_is_accepted}: {one.accept}"
 

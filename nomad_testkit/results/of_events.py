@@ -31,7 +31,7 @@ def of_job(event: JobEvent) -> list[Result]:
         sentences = tuple(f"{when}: {failure}" for failure in failures)
         cause = _sentence(event, "crashes" if event.has_crashed else "fails")
         details = "" if event.cause in cause else event.cause
-        return [Result(JOB, event.job, FAILED, cause, values=values, details=details, sentences=sentences)]
+        return [Result(JOB, event.job, FAILED, cause, event.remedy, values, details=details, sentences=sentences)]
     outcome = _OUTCOMES[event.after]
     cause = "" if outcome == PASSED else event.cause
     verb = "now crashes" if event.has_crashed else "no longer works here"
