@@ -100,7 +100,9 @@ class Group:
     uneven: Mapping[str, Sequence[str]] | None = None
     """By section, the facts that only some hosts had. None if that is unknown, as in the records of release 0.6."""
     definitions: Mapping[str, str] = field(default_factory=dict)
-    """A checksum of what each of the team's units does, and MASKED for a masked timer of the distribution."""
+    """A checksum of what each of the team's units does, and MASKED for a masked timer of the distribution.
+
+    The jobs of a declared cluster have one for each file."""
     members: Mapping[str, Group] = field(default_factory=dict, compare=False, repr=False)
     """Each host alone, by its name. It is not stored."""
     context: Mapping[str, Facts] = field(default_factory=dict, compare=False, repr=False)
@@ -197,7 +199,7 @@ class Record:
         names_owners = CLOUD not in views
         if _CLOUD_BY_OWNERS in views:
             views[CLOUD] = views.pop(_CLOUD_BY_OWNERS)
-        if not groups:
+        if not (groups or any(one.definitions for one in views.get(JOB_SPECS, {}).values())):  # only declared jobs
             raise ValueError("it has no group of hosts")
         results = tuple(
             Result(kind, subject, outcome if outcome in (WARNED, FAILED) else PASSED)

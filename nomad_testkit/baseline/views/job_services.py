@@ -42,6 +42,12 @@ def _is_among(wanted: Service, registered: Iterable[Service]) -> bool:
     return any(all(map(fnmatchcase, wanted, pattern)) for pattern in patterns)
 
 
+def looks_up(job: Facts, other: Facts) -> bool:
+    """Return whether a job looks up the name of a service that another registers, with any tag and in any registry."""
+    offered = [Service(one.name, "") for one in _read([other], REGISTERS)]
+    return any(_is_among(Service(one.name, ""), offered) for one in _read([job], LOOKS_UP))
+
+
 def unregistered(jobs: Jobs) -> dict[str, set[Service]]:
     """Return the services that each job looks up, and that none registers."""
     registered = _read(jobs.values(), REGISTERS)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,6 +29,11 @@ class JobOptions:
     """In percent."""
     vault: Vault | None = None
     """The test's own Vault, which may get placeholders."""
+
+    def only_for(self, ids: Collection[str]) -> JobOptions:
+        """Leave out what is about other jobs."""
+        checks = {job: script for job, script in self.checks.items() if job in ids}
+        return replace(self, checks=checks, once=tuple(job for job in self.once if job in ids))
 
     def require_known(self, ids: Collection[str]) -> None:
         """Raise UsageError for a job that is named and is none of `ids`: a mistyped check would never fail."""

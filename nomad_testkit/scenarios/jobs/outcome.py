@@ -53,3 +53,8 @@ class Outcome:
     has_crashed: bool = False
     refusals: tuple[Refusal, ...] = ()
     """What its templates may not read, if that has failed its first proof."""
+    is_crowded_out: bool = False
+    """Whether another job has its id, or may have taken its port or its room."""
+    waits_for_data: bool = False
+    """Whether a template misses something."""
+    remedy: str = ""

@@ -178,6 +178,8 @@ class Proof:
             extent=shortfall.extent,
             reason=shortfall.reason,
             refusals=shortfall.refusals,
+            is_crowded_out=shortfall.is_crowded_out,
+            waits_for_data=shortfall.waits_for_data,
         )
         if not shortfall.is_up:
             self._up_since = None

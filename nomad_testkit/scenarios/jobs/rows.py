@@ -105,6 +105,7 @@ class Row:
             extent=last.extent,
             reason=line(last.reason),
             has_crashed=last.has_crashed,
+            remedy=redact(last.remedy),
             reached={}
             if change
             else {
@@ -130,6 +131,7 @@ def require_none_failed(events: Sequence[JobEvent], when: str, others: Sequence[
         lines = [f"{len(failed)} jobs fail {when}: {', '.join(event.job for event in failed)}"]
         lines += [f"- {event.job}: {event.cause}" for event in failed]
     lines += [one.cause for one in others]
+    lines += [f"remedy for {event.job}: {event.remedy}" for event in failed if event.remedy]
     results = [result for event in failed for result in of_job(event)]
     raise with_results(CheckFailed("\n".join(lines)), [*results, *others])
 

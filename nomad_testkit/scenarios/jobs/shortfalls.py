@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
+from nomad_testkit.checks.placement import open_failures
 from nomad_testkit.checks.scheduling import why_no_place
 from nomad_testkit.cluster.check import seen_in
 from nomad_testkit.jobs.refusals import VAULT, Refusal
@@ -42,6 +43,8 @@ class Shortfall:
     extent: int = 1
     reason: str = ""
     refusals: tuple[Refusal, ...] = ()
+    is_crowded_out: bool = False
+    waits_for_data: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,11 +82,14 @@ def judge_absence(state: JobState, verdict: Pending | Broken, *, has_worked: boo
             is_lacking = any(refusal.server == VAULT for refusal in refusals)
             return Shortfall(seen, is_stuck=True, is_lacking=is_lacking, reason=str(refusals[0]), refusals=refusals)
         if _is_lacking(state, seen, is_embedded=is_embedded):
-            return Shortfall(seen, NOT_JUDGED, is_stuck=True, is_lacking=True)
+            return Shortfall(
+                seen, NOT_JUDGED, is_stuck=True, is_lacking=True, waits_for_data=bool(_NO_DATA.search(seen))
+            )
         if state.is_stopped:
             return Shortfall(STOPPED, NOT_JUDGED, is_stuck=True)
         if why_no_place(state):
-            return Shortfall(seen, NOT_JUDGED, is_stuck=is_broken)
+            is_crowded_out = any(failure.exhausted for failure in open_failures(state.decisive))
+            return Shortfall(seen, NOT_JUDGED, is_stuck=is_broken, is_crowded_out=is_crowded_out)
     if is_broken and state.status == "dead" and unfinished(state):
         return Shortfall(seen, is_stuck=True, is_given_up=True)
     return Shortfall(seen, is_stuck=is_broken or _has_failed_for_good(state))

@@ -19,6 +19,7 @@ from nomad_testkit.scenarios.jobs import outages, prerequisites, stopped
 from nomad_testkit.scenarios.jobs.excuses import missing_dependencies, missing_rights, reads_computed_path
 from nomad_testkit.scenarios.jobs.limits import exceeded_limits
 from nomad_testkit.scenarios.jobs.markers import Markers
+from nomad_testkit.scenarios.jobs.misfits import judge_fit
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.scenarios.jobs.own_checks import OwnChecks
@@ -127,7 +128,7 @@ class ProvedJobs:
             row = Row(Submission(self._cluster, file), before=file.obstacle)
             self.rows.append(row)
             if file.spec and (first := firsts.setdefault(row.submission.key, file)) is not file:
-                row.before = Outcome(NOT_JUDGED, f"{file.path} has the same id as {first.path}")
+                row.before = Outcome(NOT_JUDGED, f"{file.path} has the same id as {first.path}", is_crowded_out=True)
         self._submit_all(in_waves(self.rows)[0])
 
     def _submit_all(self, rows: Sequence[Row]) -> None:
@@ -148,6 +149,8 @@ class ProvedJobs:
         known = _FAILED.get((self._cluster.run_id, row.submission.name))
         if self._change and known and known[:2] == (row.submission.source, self._options):
             return known[2]  # a change is judged only by the jobs that work
+        if misfit := judge_fit(self._cluster, spec):
+            return misfit
         if self._may_fill_in:
             prerequisites.provide_namespace(self._cluster, spec.get("Namespace") or "default", self._stack)
             self._data.fill(row.submission.name, data_read_by(spec))

@@ -1,0 +1,67 @@
+"""What fails a job on a declared cluster, although any other cluster of a test would be an excuse for it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from nomad_testkit.errors import AgentApiError
+from nomad_testkit.examples.example import Example
+from nomad_testkit.files.scratch import shown_path
+from nomad_testkit.jobs.declaring import misfit_of, why_impossible
+from nomad_testkit.results.values import value_of
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
+from nomad_testkit.targets.embedded.registry import Registry, job_images
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+
+Json = Mapping[str, Any]
+
+
+def declared_example(cluster: Cluster) -> Example | None:
+    """Return a cluster's example if that declares the team's clients."""
+    example = cluster.example if cluster.has("example") else None
+    return example if isinstance(example, Example) and example.declared else None
+
+
+def judge_fit(cluster: Cluster, job: Json) -> Outcome | None:
+    """Return the outcome of a job that fits no client of a declared cluster; None for any other job or cluster."""
+    example = declared_example(cluster)
+    if example is None or example.declared is None:
+        return None
+    impossible = why_impossible(job)
+    misfit = None if impossible else misfit_of(job, example.declared)
+    try:
+        # The pre-script or a specification may have provided what the file does not declare.
+        if not (impossible or misfit) or _is_placed(cluster, job):
+            return None
+    except AgentApiError:  # as for an unknown namespace or node pool
+        if impossible:  # its submission shows whether it is invalid too
+            return None
+    if misfit is None:
+        return Outcome(NOT_JUDGED, "; ".join(impossible))
+    action = f"Correct the job. Or, if your cluster has that, set in {shown_path(example.file)}:"
+    failures = tuple(value_of(f"no declared client has {one}", with_numbers=True) for one in misfit.missing)
+    return Outcome(FAILS, str(misfit), failures=failures, remedy="\n".join([action, *misfit.lines]))
+
+
+def _is_placed(cluster: Cluster, job: Json) -> bool:
+    """Ask Nomad's scheduler for a plan, which changes nothing. Raises AgentApiError."""
+    plan = cluster.nomad.in_namespace(job.get("Namespace") or "default").plan({**job, "Region": None}, diff=True)
+    updates = (plan.get("Annotations") or {}).get("DesiredTGUpdates") or {}
+    if job["Type"] in ("system", "sysbatch"):  # without any client to try, it reports no failure
+        return all(updates.get(group["Name"], {}).get("Place") for group in job["TaskGroups"])
+    return not plan.get("FailedTGAllocs")
+
+
+def judge_images(cluster: Cluster, job: Json) -> Outcome | None:
+    """Return the failure of a job whose image neither this machine nor its reachable registry has."""
+    if not cluster.has("embedded"):  # elsewhere each failed pull is a failure
+        return None
+    for image in job_images(job):
+        if Registry(cluster.target).is_unknown(image):
+            seen = f"the registry {image.registry} does not have the image {image}"
+            remedy = "Correct the tag, or push the image before the job uses it."
+            return Outcome(FAILS, seen, failures=(value_of(seen, with_numbers=True),), remedy=remedy)
+    return None

@@ -1,0 +1,113 @@
+"""Judge jobs on a declared cluster, in rounds: one that another has crowded out gets the next round."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from nomad_testkit.events import JobEvent
+from nomad_testkit.results.result import FAILED, JOB, NOT_JUDGED, STEP, Result
+from nomad_testkit.scenarios.jobs.misfits import judge_images
+from nomad_testkit.scenarios.jobs.options import JobOptions
+from nomad_testkit.scenarios.jobs.outcome import WORKS
+from nomad_testkit.scenarios.jobs.proof import STARTS
+from nomad_testkit.scenarios.jobs.rows import Row, require_none_failed, require_share_judged
+from nomad_testkit.scenarios.jobs.selection import needs, with_needed
+from nomad_testkit.scenarios.jobs.sources import JobFile
+from nomad_testkit.scenarios.jobs.verdicts import ProvedJobs
+
+if TYPE_CHECKING:
+    from nomad_testkit.cluster.cluster import Cluster
+
+logger = logging.getLogger(__name__)
+
+_PROVIDE = "Provide what it needs, or accept that it is merged untested."
+
+
+@dataclass(frozen=True)
+class Rounds:
+    """The rounds of some jobs on one cluster. `settle` is in seconds."""
+
+    cluster: Cluster
+    jobs: Sequence[JobFile]
+    settle: float
+    options: JobOptions
+
+    def run(self) -> list[Row]:
+        """Return the last row of each job."""
+        __tracebackhide__ = True
+        rows: list[Row] = []
+        pending = list(self.jobs)
+        while pending:
+            of_round = self._round(pending)
+            later = _crowded_out(of_round)
+            if len(later) == len(pending):  # another round would be the same
+                later = []
+            rows += [row for row in of_round if row.submission.source not in later]
+            if pending := later:
+                logger.info("jobs: another round for %d that could not run beside the others", len(later))
+        return rows
+
+    def _round(self, pending: Sequence[JobFile]) -> list[Row]:
+        files = with_needed(pending, self.jobs)
+        options = self.options.only_for({file.written_id() for file in files})
+        with ProvedJobs(self.cluster, "", self.settle, STARTS, options).running(files) as proved:
+            proved.prove_first()
+        rows = [row for row in proved.rows if row.submission.source in pending]
+        for row in rows:
+            if row.watched and row.before and row.before.state == NOT_JUDGED:
+                row.before = judge_images(self.cluster, row.watched.spec) or row.before
+        return rows
+
+
+def _crowded_out(rows: Sequence[Row]) -> list[JobFile]:
+    """List the jobs whose port, room or id another one has taken, and those that do not work without them."""
+    down = [(row.submission.source, row.before) for row in rows if row.before and row.before.state != WORKS]
+    later = [job for job, outcome in down if job and outcome.is_crowded_out]
+    for missing in later:  # which grows
+        later += [job for job, _ in down if job and job not in later and needs(job, missing)]
+    return later
+
+
+def run_chosen(
+    run: Callable[[Sequence[JobFile]], list[Row]],
+    chosen: Sequence[JobFile],
+    every: Sequence[JobFile],
+    is_blamed: Callable[[Row], bool],
+) -> list[Row]:
+    """Run some jobs, and then all of them if a job would be blamed for what may be the absence of the others."""
+    __tracebackhide__ = True
+    rows, left = run(chosen), [job for job in every if job not in chosen]
+    if left and any(_may_need_others(row) and is_blamed(row) for row in rows):
+        logger.info("jobs: trying again beside the %d that were left out", len(left))
+        return run([*chosen, *left])
+    return rows
+
+
+def _may_need_others(row: Row) -> bool:
+    """A job may reach another in a way that its file does not show, but only once it has started or reads data."""
+    if row.before is None or row.before.state == WORKS or row.before.runs_long:
+        return False
+    return row.has_run or row.before.waits_for_data
+
+
+def require_judged(events: Sequence[JobEvent], edited: Collection[str], min_judged: float | None) -> None:
+    """Raise CheckFailed for each job that fails, and for each of the `edited` files that is not judged.
+
+    `min_judged` is in percent, and None if jobs were left out. Otherwise at least one has to be judged.
+    """
+    __tracebackhide__ = True
+    failures = []
+    for event in events:
+        if event.file in edited and not event.is_judged:
+            cause = f"job {event.job} is new or changed, and cannot be judged: {event.cause}"
+            failures.append(Result(JOB, event.job, FAILED, cause, _PROVIDE, (NOT_JUDGED,)))
+    if min_judged is not None and not (failures or any(event.is_judged for event in events)):
+        details = "\n".join(f"{event.job}: {event.cause}" for event in events)
+        cause, remedy = f"0 of {len(events)} jobs judged", "Provide what one of them needs."
+        # Unlike the failure of a job, that of a step is not excused by a review's base.
+        failures.append(Result(STEP, "the jobs", FAILED, cause, remedy, ("none is judged",), details))
+    require_none_failed(events, "on this cluster", failures)
+    require_share_judged(events, min_judged or 0.0)
