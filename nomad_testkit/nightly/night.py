@@ -68,6 +68,8 @@ class ExampleRun:
     """Whether none of its inputs has changed, so that it is not tested."""
     may_leave: bool = False
     """Whether the suites that its change cannot affect are left to the night."""
+    may_leave_jobs: bool = False
+    """Whether the jobs that its change does not concern are left to the night."""
     spared: dict[str, str] = field(default_factory=dict)
     """Why a module of the bundled suite need not run, by its name."""
     reused: Sequence[TestRecord] = ()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -50,6 +51,17 @@ class Plan:
         return not (self.recipes or self.given)
 
     @property
+    def boots_default_ami(self) -> bool:
+        """Whether neither an AMI nor a Terraform configuration is under test, which leaves the project's jobs."""
+        return self.boots_vendor_images and self.example is not None and not isinstance(self.example, TerraformExample)
+
+    @property
+    def has_only_jobs(self) -> bool:
+        """Whether the hosts are ours as well, so that they are not tested, unless the user has chosen other suites."""
+        is_declared = self.example is not None and self.example.declared is not None
+        return is_declared and self.boots_default_ami and list(self.suites) == list(self.whole)
+
+    @property
     def deploys(self) -> bool:
         """Whether a suite needs the example's cluster."""
         return self.example is not None and list(self.suites) != ["ami"]
@@ -70,7 +82,8 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
 
     example = chosen_example(settings, TOPOLOGIES[DEFAULT])
     # Who asks for the suite `ami` without a template gets the bundled one, as from pytest.
-    if not project.has_template and "ami" not in suites and chooses_its_images(example, settings):
+    may_build_nothing = not project.has_template and "ami" not in suites
+    if may_build_nothing and (chooses_its_images(example, settings) or _fits_only_the_default_ami(example, project)):
         recipes = {}
     topology = mark_for(example) if example.security.lacking else "encrypted"
     may_boot = settings.target == EmbeddedTarget.name and not settings.forbids_boot
@@ -80,6 +93,8 @@ def preflight(project: Project, suites: Sequence[str], progress: Progress) -> Pl
         "boot": may_boot and (settings.boot or accelerator.has_kvm()),
         OWN_TESTS: bool(own),
     }
+    if example.declared and not (recipes or given):
+        fits |= dict.fromkeys(("rollout", "audit", "basics", "reboot", "boot"), False)
     fitting = [suite.name for suite in SUITES if suite.is_nightly and fits.get(suite.name, True)]
     plan = Plan(example, suites or fitting, recipes, given, fitting)
 
@@ -96,6 +111,14 @@ def validated(project: Project, plan: Plan, progress: Progress, limit: Deadline 
     if plan.example is None or not plan.deploys:
         return plan
     return replace(plan, versions=validate_example(plan.example, project.settings, progress, limit))
+
+
+def _fits_only_the_default_ami(example: Example, project: Project) -> bool:
+    """Any other example.toml gets a build of the bundled template, whose id a pipeline may read."""
+    if project.settings.target != EmbeddedTarget.name:
+        return False
+    may_add_docker = "PKR_VAR_docker" in os.environ or any(recipe.var_files for recipe in project.recipes.values())
+    return example.declared is not None or (example.docker and not may_add_docker)
 
 
 def chooses_its_images(example: Example, settings: Settings) -> bool:

@@ -14,6 +14,7 @@ from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.request import LOG, Places
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.suite_record import suite_record
+from nomad_testkit.plugin.night_request import JOB_LEFT
 from nomad_testkit.report.causes import of_problems
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.results import results_of
@@ -34,7 +35,7 @@ def judge_example(example: ExampleRun) -> Verdict:
     jobs = JobChanges.between(start.baseline.file, example.places.baseline)
     results += _of_the_baseline(example.places, start, report, jobs, has_newcomer=_has_newcomer(results))
     deleted = jobs.deleted(start.commit, earlier, results)
-    earlier = jobs.still_expected(earlier, deleted)
+    earlier = jobs.still_expected(earlier, [*deleted, *left_jobs(report)])
     results = jobs.with_removals(results, deleted)
     results = jobs.with_causes(results, lambda one: bool(accepting(one, example.acceptances, utc_today())))
     if "boot" not in plan.whole and plan.example is not None:
@@ -52,7 +53,7 @@ def judge_example(example: ExampleRun) -> Verdict:
         verdict = judge(report.planned, [*results, *lost], earlier, example.acceptances, utc_today())
     without_result = example.spared.keys() - {test.bundled_module for test in example.reused}
     left = {test.nodeid for test in report.tests if test.is_left or test.bundled_module in without_result}
-    if left:  # an acceptance may be for one of them
+    if left or left_jobs(report):  # an acceptance may be for one of them
         return replace(verdict, spent=[], excused=[one for one in verdict.excused if left.isdisjoint(one.tests)])
     return verdict
 
@@ -73,6 +74,11 @@ def left_suites(report: RunReport) -> list[str]:
     """List the suites that a review has left to the night."""
     modules = [test.bundled_module for test in report.tests if test.is_left]
     return list(dict.fromkeys(module.removeprefix("test_") for module in modules))
+
+
+def left_jobs(report: RunReport) -> list[str]:
+    """Name the jobs that a review has left to the night."""
+    return sorted({job for test in report.tests for name, job in test.properties if name == JOB_LEFT})
 
 
 def _of_the_session(candidate: Revision, report: RunReport, results: Sequence[Result]) -> list[Result]:
@@ -99,7 +105,7 @@ def _of_the_baseline(
         yield Result(STEP, "baseline", FAILED, cause, remedy, (value,), is_loss=True)
     if start.baseline.suites:
         has_run_all = report.outcome == "passed" and set(report.planned) <= {test.subject for test in report.tests}
-        has_run_all &= not left_suites(report)
+        has_run_all &= not (left_suites(report) or left_jobs(report))
         for one in compare(start.baseline.suites, suite_record(report)).differences:
             if one.new is not None or has_run_all:
                 stays_a_warning = has_newcomer and one.section == FINDINGS and one.old is None

@@ -17,6 +17,9 @@ import pytest
 if TYPE_CHECKING:
     from nomad_testkit.report.model import RunReport, TestRecord
 
+JOB_LEFT = "job left to the night"
+"""The property of a test that has the name of such a job."""
+
 
 @dataclass(frozen=True)
 class TrialRequest:
@@ -64,6 +67,12 @@ class SessionRequest:
     """Whether the session tests one of the two sides of a review."""
     route: Mapping[str, str] = field(default_factory=dict)
     """How the branch's apply has replaced hosts, if the base's rollout is to repeat that."""
+    has_only_jobs: bool = False
+    """Whether the jobs are all that the project has: its cluster is declared, and boots the default AMI."""
+    is_branch: bool = False
+    """Whether the session tests a review's branch, and has its base as the baseline."""
+    may_leave_jobs: bool = False
+    """Whether only the jobs themselves can differ from the base's, so that the others may be left to the night."""
 
     @property
     def workers(self) -> int:

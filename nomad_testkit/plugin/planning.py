@@ -14,8 +14,9 @@ from typing import Any
 
 import pytest
 
-from nomad_testkit.bundled_suites import OWN_TESTS, SUITES
+from nomad_testkit.bundled_suites import COMPARE, JOBS_TEST, OWN_TESTS, SUITES
 from nomad_testkit.plugin import topologies
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.session import SETTINGS, redacted
 from nomad_testkit.settings import Settings
 
@@ -23,6 +24,7 @@ PLANNED = pytest.StashKey[dict[str, None]]()
 """The subjects of the planned tests."""
 _SUBJECT = pytest.StashKey[str]()
 _COLLECTED = pytest.StashKey[set[Path]]()
+_OF_CLUSTERS = ("test_cluster::", "test_terraform::")
 _SUITE = Path(__file__).parents[1] / "suite"
 
 
@@ -62,6 +64,22 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     """Note the tests that are no functions, such as those of unittest."""
     if item.config.option.nomad_planned:
         _plan(item)
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """In a night of a project that has only jobs, the tests of our own hosts are neither run nor planned."""
+    if not request_of(config).has_only_jobs:
+        return
+    of_hosts = [
+        item
+        for item in items
+        if topologies.bundled_module(item.path) not in ("", COMPARE.name) and subject_of(item) != JOBS_TEST
+    ]
+    items[:] = [item for item in items if item not in of_hosts]
+    config.hook.pytest_deselected(items=of_hosts)
+    planned = config.stash.get(PLANNED, {})
+    for subject in [one for one in planned if one.startswith(_OF_CLUSTERS) and one != JOBS_TEST]:
+        del planned[subject]
 
 
 def _plan(item: pytest.Item) -> None:

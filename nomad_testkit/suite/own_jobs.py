@@ -62,6 +62,12 @@ def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Se
     jobs = all_jobs(cluster, settings)
     if not cluster.has("dedicated") and not _is_option(settings, "jobs"):
         return [replace(job, spec=None, obstacle=Outcome(NOT_JUDGED, _UNASKED)) for job in jobs]
+    provide_for(request, cluster, jobs)
+    return jobs
+
+
+def provide_for(request: pytest.FixtureRequest, cluster: Cluster, jobs: Sequence[JobFile]) -> None:
+    """Set up the fixtures that some jobs need."""
     specs = [job.spec for job in jobs if job.spec]
     if specs and cluster.has("embedded"):
         if any(map(job_images, specs)):
@@ -69,7 +75,6 @@ def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Se
         tasks = [task for spec in specs for group in spec["TaskGroups"] for task in group["Tasks"]]
         if any(task.get("Vault") for task in tasks) and _can_get_vault(cluster):
             request.node.stash[_VAULT] = request.getfixturevalue("nomad_vault")
-    return jobs
 
 
 def has_job_settings(settings: Settings) -> bool:

@@ -46,8 +46,10 @@ from nomad_testkit.scenarios.actions import (
 )
 from nomad_testkit.scenarios.balancers.services import Services
 from nomad_testkit.scenarios.balancers.verdicts import try_balancers
+from nomad_testkit.scenarios.jobs.misfits import declared_example
 from nomad_testkit.scenarios.jobs.verdicts import require_working
 from nomad_testkit.scenarios.sizes import missing_hosts
+from nomad_testkit.suite.declared_jobs import judge_declared_jobs
 from nomad_testkit.suite.late_failures import failing_at_end
 from nomad_testkit.suite.own_jobs import example_job_files, has_job_settings, job_options, provided_jobs
 from nomad_testkit.targets import as_target
@@ -173,6 +175,9 @@ def test_the_examples_jobs_run(
 
     The load balancers are tried while they run.
     """
+    if declared_example(nomad_cluster):
+        judge_declared_jobs(request, nomad_cluster, nomad_settings)
+        return
     own, files = provided_jobs(request, nomad_cluster, nomad_settings), example_job_files(nomad_cluster)
     # Without any setting, the example's own job files only have to run.
     if own and (has_job_settings(nomad_settings) or [job.file for job in own] != files):

@@ -9,6 +9,7 @@ mentions `compare`, or if this module is an argument.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -19,7 +20,7 @@ from nomad_testkit.baseline.comparison import Comparison, compare, compare_views
 from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
 from nomad_testkit.baseline.host_news import LEFT, differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
-from nomad_testkit.baseline.record import JOB_SPECS, Record, write_record
+from nomad_testkit.baseline.record import JOB_SPECS, Record, recorded_name, write_record
 from nomad_testkit.plugin.baseline_hooks import (
     NOT_COMPARED,
     STOPPED_WATCHING,
@@ -29,11 +30,14 @@ from nomad_testkit.plugin.baseline_hooks import (
     tell,
 )
 from nomad_testkit.plugin.judging import is_accepted
+from nomad_testkit.plugin.night_request import request_of
 from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import note_results, usable_settings
 from nomad_testkit.plugin.teardowns import spare_teardown
 from nomad_testkit.provision.terraform.hosts.identities import identities_of
 from nomad_testkit.scenarios.glance import Glance
+from nomad_testkit.scenarios.jobs.misfits import declared_example
+from nomad_testkit.scenarios.jobs.selection import checksums_of
 from nomad_testkit.scenarios.jobs.view import job_view, without_stand_ins
 from nomad_testkit.scenarios.views import leak_warnings, views_of
 from nomad_testkit.suite.own_jobs import all_jobs
@@ -64,25 +68,13 @@ def test_nothing_is_lost(
     def is_intended(loss: Difference) -> bool:
         return is_accepted(request.node, loss.result())
 
-    glance = Glance(nomad_cluster, earlier if may_leave(request.config) else None)
-    identities = identities_of(nomad_cluster, earlier)
-    with probed(nomad_cluster, _nomad_waivers, glance, identities) as observer:
-        if earlier and not glance.record:
-            observer.compared_with(earlier, within=loss_seconds(request.config), is_intended=is_intended)
-            if observer.has_stopped_watching:
-                tell(request.node, STOPPED_WATCHING, ["a new error"])
-        record = observer.record()
-    if glance.record:
-        record, found = glance.record, glance.found
-        tell(request.node, LEFT, ["metrics"])
-        spare_teardown(nomad_cluster, usable_settings(request.config), request.config)
+    if request_of(request.config).has_only_jobs:  # the hosts are ours
+        record, found = (
+            Record({}, nomad_cluster.target.name, recorded_name(declared_example(nomad_cluster))),
+            Comparison(),
+        )
     else:
-        record = replace(record, views=glance.views or views_of(nomad_cluster, record))
-        found = compare(earlier, record) if earlier else Comparison()
-    if not (earlier and earlier.views):
-        note_results(request.node, leak_warnings(record.views))
-    if may_leave(request.config) and earlier and not differences_reach_hosts(earlier, record, found.differences):
-        leave(request.config, "basics", "boot", "reboot")
+        record, found = _of_hosts(request, nomad_cluster, _nomad_waivers, earlier, is_intended)
     # Only now: a job gives the hosts nothing new.
     record, found = _with_jobs(nomad_cluster, nomad_settings, earlier, record, found)
     if file := new_baseline_of(request.config):
@@ -94,11 +86,43 @@ def test_nothing_is_lost(
     require_no_loss([loss for loss in found.losses if not is_intended(loss)], "the baseline")
 
 
+def _of_hosts(
+    request: pytest.FixtureRequest,
+    cluster: Cluster,
+    waivers: tuple[Waiver, ...],
+    earlier: Record | None,
+    is_intended: Callable[[Difference], bool],
+) -> tuple[Record, Comparison]:
+    """Record a cluster, and compare it."""
+    glance = Glance(cluster, earlier if may_leave(request.config) else None)
+    with probed(cluster, waivers, glance, identities_of(cluster, earlier)) as observer:
+        if earlier and not glance.record:
+            observer.compared_with(earlier, within=loss_seconds(request.config), is_intended=is_intended)
+            if observer.has_stopped_watching:
+                tell(request.node, STOPPED_WATCHING, ["a new error"])
+        record = observer.record()
+    if glance.record:
+        record, found = glance.record, glance.found
+        tell(request.node, LEFT, ["metrics"])
+        spare_teardown(cluster, usable_settings(request.config), request.config)
+    else:
+        record = replace(record, views=glance.views or views_of(cluster, record))
+        found = compare(earlier, record) if earlier else Comparison()
+    if not (earlier and earlier.views):
+        note_results(request.node, leak_warnings(record.views))
+    if may_leave(request.config) and earlier and not differences_reach_hosts(earlier, record, found.differences):
+        leave(request.config, "basics", "boot", "reboot")
+    return record, found
+
+
 def _with_jobs(
     cluster: Cluster, settings: Settings, earlier: Record | None, record: Record, found: Comparison
 ) -> tuple[Record, Comparison]:
     """Add the project's jobs to a record, and their differences to its comparison."""
-    jobs = job_view(cluster, all_jobs(cluster, settings) if cluster.has("nomad") else [])
+    files = all_jobs(cluster, settings) if cluster.has("nomad") else []
+    jobs = job_view(cluster, files)
+    if declared_example(cluster):
+        jobs = replace(jobs, definitions=checksums_of(files, settings.jobs))
     view = {JOB_SPECS: {JOB_SPECS: jobs}}
     if earlier and jobs.sections and not found.is_of_another_cluster:
         of_jobs = compare_views(earlier, Record({}, views=view))

@@ -83,8 +83,12 @@ def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str,
             reason = _PREAMBLE_OF_PACKER.sub("", reason).replace(f"{users_path(Path.cwd())}/", "")
             reason = shortened(reason, _LONGEST_OF_PACKER)
         return f"failed in the step {step.name}", reason, ""
+    is_about_jobs = night.first.plan is not None and night.first.plan.boots_default_ami
     if not night.passed:
-        return "failed", _why_failed(failures), "do not merge it yet" if night.review else "it must not ship"
+        of_night = "do not deploy the jobs yet" if is_about_jobs else "it must not ship"
+        return "failed", _why_failed(failures), "do not merge it yet" if night.review else of_night
+    if is_about_jobs:
+        return "passed", _why_jobs_passed(summary), _of_good_jobs(night)
     reason = _why_passed(summary.examples) + _without_jobs(summary)
     if night.review is None:
         return "passed", reason, _shipping(night)
@@ -93,6 +97,29 @@ def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str,
     elif any(one.start.origin == "base" and one.start.gaps for one in night.touched):
         reason += "; the base could not be tested"
     return "passed", reason, "only a night can ship it"
+
+
+def _why_jobs_passed(summary: Summary) -> str:
+    """Count the jobs of a night that has neither an AMI nor Terraform to speak of."""
+    night, rows = summary.night, [row for one in summary.examples for row in news.job_rows(one.report)]
+    if night.review and not rows and night.first.planned[1].has_only_jobs:
+        return f"no job has changed since {night.review.base}, or needs one that has"
+    if not any(row.is_judged for row in rows):
+        return _why_passed(summary.examples) + _without_jobs(summary)
+    reason = f"{sum(row.after == 'works' for row in rows)} of {counted(len(rows), 'job')} worked"
+    if any(inherited_failures(one.run) for one in summary.examples):
+        return f"{reason}, with no new failure"
+    if any(one.run.verdict and one.run.verdict.accepted for one in summary.examples):
+        return f"{reason}, with only accepted failures"
+    return reason
+
+
+def _of_good_jobs(night: Night) -> str:
+    if night.review or night.first.project is None:
+        return ""
+    if not night.is_releasable:
+        return "not all tests ran"
+    return f"it is the last good night of {night.first.project.name!r}"
 
 
 def _shipping(night: Night) -> str:
@@ -110,6 +137,8 @@ def _shipping(night: Night) -> str:
 def _versions(summary: Summary) -> str:
     """Return the second line: what was tested against what."""
     candidate, start = summary.first.run.candidate, summary.first.run.start
+    if (plan := summary.first.run.plan) and plan.boots_default_ami and summary.first.run.tested:
+        return _versions_of_jobs(summary)
     if not candidate.exists:
         return ""
     new = _version(candidate.amis, summary.first.report.origin.commit)
@@ -124,6 +153,16 @@ def _versions(summary: Summary) -> str:
     if start.baseline.file:
         return f"{new} against the baseline {start.baseline.file.name}"
     return f"{new}, with no earlier version to compare it with"
+
+
+def _versions_of_jobs(summary: Summary) -> str:
+    start, review = summary.first.run.start, summary.night.review
+    new = _version({}, summary.first.report.origin.commit, "the jobs")
+    if review and not review.is_revert:
+        return f"{new} against {review.base}"
+    if start.baseline.file:
+        return f"{new} against {_version({}, start.commit, 'the last good ones')}"
+    return f"{new}, with no earlier version to compare them with"
 
 
 def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[str]:
@@ -216,8 +255,8 @@ def _why_passed(examples: Sequence[ExampleSummary]) -> str:
     return f"{counted(tests, 'test')} found no failure"
 
 
-def _version(amis: Mapping[str, str], commit: str) -> str:
-    names = " and ".join(f"{ami} ({role})" if role else ami for role, ami in amis.items()) or "configuration"
+def _version(amis: Mapping[str, str], commit: str, without_amis: str = "configuration") -> str:
+    names = " and ".join(f"{ami} ({role})" if role else ami for role, ami in amis.items()) or without_amis
     found = re.fullmatch(r"([0-9a-f]{7})[0-9a-f]*(-dirty)?", commit)
     if not found:
         return names

@@ -16,6 +16,7 @@ from nomad_testkit.nightly.output.news import differences_of
 from nomad_testkit.nightly.output.review_lines import inherited_failures, left_to_night, reused_suites
 from nomad_testkit.nightly.output.summary import ExampleSummary, StepFailure, Summary
 from nomad_testkit.nightly.request import write_artifact
+from nomad_testkit.nightly.verdict import left_jobs
 from nomad_testkit.report.causes import Failure, causes, whole_parts
 from nomad_testkit.report.closing import of_example
 from nomad_testkit.report.jobs import judged_line
@@ -163,6 +164,7 @@ def _of_review(night: Night) -> dict[str, Any] | None:
     for example in night.examples:
         name = example.name
         left += [of_example(name, one) for one in (["everything"] if example.is_untouched else left_to_night(example))]
+        left += [of_example(name, f"job {job}") for job in (left_jobs(example.report) if example.verdict else ())]
         inherited += [{**one.describe(), "example": name} for one in inherited_failures(example)]
     return {
         "base": review.base.ref,

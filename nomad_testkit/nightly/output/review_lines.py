@@ -12,12 +12,13 @@ from nomad_testkit.nightly.output.caveats import NOT_COMPARED
 from nomad_testkit.nightly.output.objections import grouped, topic_of
 from nomad_testkit.nightly.output.remarks import accepted_causes
 from nomad_testkit.nightly.output.summary import ExampleSummary
-from nomad_testkit.nightly.verdict import left_suites
+from nomad_testkit.nightly.verdict import left_jobs, left_suites
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import quoted_briefly
 from nomad_testkit.report.closing import Remark, listed, of_example
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.results.result import Result
+from nomad_testkit.words import counted
 
 _WIDTH = 100
 
@@ -36,6 +37,8 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
     if left := left_to_night(example):
         why = "the hosts get nothing new" if set(left) - {"build", "ami"} else "the template's inputs are the same"
         yield f"left to the night: {', '.join(left)}, since {why}"
+    if jobs := left_jobs(report):
+        yield f"left to the night: {counted(len(jobs), 'job')} that the change does not concern: {listed(jobs, _WIDTH)}"
     if reused := reused_suites(example):
         yield f"the base's result: {', '.join(reused)}, whose inputs are the same"
 
@@ -43,7 +46,10 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
 def change_lines(review: Review, examples: Sequence[ExampleSummary]) -> Iterator[str]:
     """Yield why everything was tested, and what only the branch accepts."""
     change, plan = review.change, examples[0].run.plan
-    if reasons := listed(change.build_reasons, _WIDTH):
+    if plan and plan.has_only_jobs:
+        if not change.has_same_job_setup:
+            yield "all jobs ran, since the change may concern each of them"
+    elif reasons := listed(change.build_reasons, _WIDTH):
         has_template = plan is None or bool(plan.recipes)
         yield redact(f"called for a build: {reasons}" if has_template else f"all suites ran because of {reasons}")
     if review.is_judged_again:

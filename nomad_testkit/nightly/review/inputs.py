@@ -32,6 +32,8 @@ class Change:
     base_has_settings: bool
     has_same_suites: bool = False
     """Whether the settings are the same, and of all that the tests read only jobs have changed."""
+    has_same_job_setup: bool = False
+    """Whether a job that has not changed would find the same declared cluster, and be judged in the same way."""
 
     @classmethod
     def since(cls, commit: str, repository: Repository, request: Request) -> Change:
@@ -54,6 +56,7 @@ class Change:
         keys = sorted(key for key in {*old.keys, *new.keys} if old.keys.get(key) != new.keys.get(key))
         of_tests = [name for name, affected in files if TESTS in affected]
         has_same_settings = not keys and old.has_own_settings == new.has_own_settings
+        prepares_jobs = any(repository.rule.prepares_jobs(name) for name, affected in files if affected)
         return cls(
             of_base=before,
             of_branch=now,
@@ -65,6 +68,7 @@ class Change:
             added_waivers=[line for line in _waivers(new) if line not in waived],
             base_has_settings=old.has_own_settings,
             has_same_suites=has_same_settings and all(map(repository.rule.is_only_a_job, of_tests)),
+            has_same_job_setup=has_same_settings and not prepares_jobs and ACCEPTANCES not in parts,
         )
 
     @property

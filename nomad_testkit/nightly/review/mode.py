@@ -38,7 +38,7 @@ from nomad_testkit.nightly.revisions.suite_record import suites_in
 from nomad_testkit.nightly.revisions.versions import Version, amis_for, tested_version
 from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.nightly.snapshot import Checkout
-from nomad_testkit.nightly.verdict import left_suites
+from nomad_testkit.nightly.verdict import left_jobs, left_suites
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.results.result import FAILED, STEP, Result
@@ -195,6 +195,7 @@ class ReviewMode(Mode):
         has_same_amis = amis == candidate.amis
         example.inherited = findings.failures
         example.may_leave = self._review.change.is_only_terraform and has_same_amis and not self.request.suites
+        example.may_leave_jobs = example.planned[1].has_only_jobs and self._review.change.has_same_job_setup
         if has_same_amis:
             spare_suites(example, self._review.change, findings)
         with self._reading():
@@ -313,7 +314,7 @@ def _has_run_all_suites(example: ExampleRun) -> bool:
     if example.verdict is None or example.verdict.missing:
         return False
     has_left_a_part = any(name == LEFT for test in example.report.tests for name, _ in test.properties)
-    return not (has_left_a_part or left_suites(example.report))
+    return not (has_left_a_part or left_suites(example.report) or left_jobs(example.report))
 
 
 def _root_module(top: Path, inputs: Inputs) -> Path:

@@ -40,6 +40,8 @@ class Rule:
         self.reaches = {TEMPLATE: Reach(top), TESTS: Reach(top, runs_here=True)}
         self._beyond_jobs = Reach(top, runs_here=True)
         """What the tests read, other than the jobs that they submit."""
+        self._declarations: set[str] = set()
+        """The files of declared clusters. Their words are no paths."""
         self.build_folders: set[Path] = set()
         self.run_folders: set[Path] = set()
         """The directories that a run copies, or in which it runs scripts."""
@@ -96,6 +98,10 @@ class Rule:
         """Return whether a file can affect only the suites that submit the project's jobs."""
         return self.parts_with(name) == {TESTS} and not self._beyond_jobs.enters(name)
 
+    def prepares_jobs(self, name: str) -> bool:
+        """Return whether a file may change what jobs find on a declared cluster, or how they are checked."""
+        return name in self._declarations or self._beyond_jobs.enters(name)
+
     def _readers_of(self, name: str) -> set[str]:
         """Return the parts that name a file, or anything of a directory."""
         return {part for part, reach in self.reaches.items() if reach.enters(name)}
@@ -138,6 +144,9 @@ class Rule:
             self.run_folders.add(self._top)
         elif isinstance(plan.example, TerraformExample):
             jobs.append(plan.example.folder / "*.nomad*")
+        elif plan.example and plan.example.declared:
+            self._declarations.add(self._name(plan.example.file))
+            jobs.append(plan.example.file)
         elif plan.example:
             files.append(plan.example.file)
         reach.add(jobs, self._here, self._here)

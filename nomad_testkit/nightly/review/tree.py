@@ -74,6 +74,7 @@ class Repository:
         self.unavailable: dict[str, str] = {}
         """The inputs that `check_out` could not write as the working tree has them, and why."""
         self._ini_files = [*self.project.ini_files, self._here / OWN_INI]  # the branch may have deleted the last
+        self._declarations = [plan.example.file for _, plan in examples if plan.example and plan.example.declared]
         self._only_settings = {os.path.relpath(file, top) for file in self._ini_files if file.name not in _SHARED_INI}
 
     def working_tree(self) -> Tree:
@@ -170,7 +171,9 @@ class Repository:
                 self.unavailable[name] = why
         borrowed = [self.top / name for name in self.ignored if not os.path.lexists(top / name)]
         if not has_own_settings:
-            borrowed += [file for file in self.project.ini_files if file.is_relative_to(self.top)]
+            borrowed += [
+                file for file in (*self.project.ini_files, *self._declarations) if file.is_relative_to(self.top)
+            ]
         for file in borrowed:
             copy = top / file.relative_to(self.top)
             if copy.resolve().is_relative_to(top):  # a link of that commit may lead anywhere

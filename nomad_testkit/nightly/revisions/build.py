@@ -24,7 +24,8 @@ def build_candidate(example: ExampleRun, reused: Mapping[str, str], store: Store
     """Build every AMI of the first example, or none, unless they can be `reused`. Raise TestkitError."""
     _, plan = example.planned
     if plan.boots_vendor_images:
-        screen.step("build", "no build: without nomad_template, the hosts boot the configuration's own images")
+        images = "the default AMI" if plan.boots_default_ami else "the configuration's own images"
+        screen.step("build", f"no build: without nomad_template, the hosts boot {images}")
         return _candidate(example, {}, (), store)
     if plan.given:
         screen.step("build", f"no build: {', '.join(plan.given.values())} is given")

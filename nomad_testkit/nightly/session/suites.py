@@ -34,7 +34,7 @@ def run_suites(example: ExampleRun, screen: Screen) -> Tested:
     options += [f"--nomad-report={places.report}", f"--junitxml={places.junit}"]
     if "boot" in plan.suites and not request.suites and not project.settings.boot:
         options.append("--nomad-may-skip=boot")  # nobody asked for it, and the AMI may have no kernel
-    if "boot" not in plan.suites and project.settings.target == EmbeddedTarget.name:
+    if "boot" not in plan.suites and project.settings.target == EmbeddedTarget.name and not plan.boots_default_ami:
         store_substitutions(places.folder, [_why_not_booted(request, plan, project.settings)])
     if not plan.given:
         options += ami_options("ami", example.candidate.amis)
@@ -79,7 +79,13 @@ def session_request(example: ExampleRun) -> SessionRequest:
     plans_first = example.start.origin == "base"  # the author of a change waits for its plan
     spent = receipts_in(example.start.baseline.results)
     return SessionRequest(
-        inherited=example.inherited, may_leave=example.may_leave, plans_first=plans_first, spent=spent
+        inherited=example.inherited,
+        may_leave=example.may_leave,
+        plans_first=plans_first,
+        spent=spent,
+        has_only_jobs=example.planned[1].has_only_jobs,
+        is_branch=example.request.base is not None,
+        may_leave_jobs=example.may_leave_jobs,
     )
 
 
