@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,7 +20,7 @@ from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, pytest_file, rea
 from nomad_testkit.words import counted
 
 if TYPE_CHECKING:
-    from nomad_testkit.onboarding.obstacles.review import Review
+    from nomad_testkit.onboarding.obstacles.review import Obstacle, Review
     from nomad_testkit.onboarding.repository.settings import RepositorySettings
 
 _INFRASTRUCTURE_KEYS = ("nomad_infrastructure", "nomad_example")
@@ -49,20 +50,25 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     If FOLDER has Terraform or Packer files for AWS and --example is not given, the command writes a pytest.ini that
     points to them, values for their required variables, a workflow that runs `nomad-testkit nightly`, and one that runs
     `nomad-testkit review` on pull or merge requests. It waives Packer's key and the machine id if the template leaves
-    them in the AMI. It then lists the obstacles to the first night, with the lines to paste, and the errors of
-    `packer validate` and of a `tofu plan` against the embedded EC2, if this machine can run them. Run it again to see
-    those that remain, or to add a missing review. Obstacles do not change the exit code.
+    them in the AMI. It runs `packer validate` and a `tofu plan` against the embedded EC2 if this machine can, and adds
+    the settings that these call for. It then lists the obstacles to the first night that need your decision, with the
+    lines to paste. Run it again to see those that remain, or to add a missing review. Obstacles do not change the exit
+    code.
+
+    If FOLDER has job files and no hosts on AWS, it writes the same settings and workflows, and declares the clients
+    that the jobs ask for in my-cluster/example.toml. It downloads Nomad to parse them, unless this machine has it.
 
     Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
     one server and two clients.
 
-    In both cases the job files in FOLDER become the setting nomad_jobs. The workflows go to the top of the git
+    In each case the job files in FOLDER become the setting nomad_jobs. The workflows go to the top of the git
     repository, and fit its submodules, its files in Git LFS and its GitLab pipeline.
 
     If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
     """
+    from nomad_testkit.onboarding.job_cluster import settings_for_jobs
     from nomad_testkit.onboarding.repository.settings import RepositorySettings
-    from nomad_testkit.onboarding.scaffolding import adopt, scaffold
+    from nomad_testkit.onboarding.scaffolding import adopt, new_ini, scaffold
     from nomad_testkit.onboarding.source_settings import choose_sources
     from nomad_testkit.onboarding.value_settings import choose_values
     from nomad_testkit.onboarding.waiver_settings import choose_waivers
@@ -75,6 +81,8 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     if configured:
         found = RepositorySettings.existing(root, configured)
         _find_architecture(found)
+    elif not chosen and (of_jobs := settings_for_jobs(root, say)):
+        found = of_jobs
     elif found:
         if found.example:
             _choose_workspace(found, root / found.example)
@@ -82,10 +90,12 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
         _find_architecture(found)
         choose_waivers(found)
         choose_values(found)  # last: the settings cannot be read until the files that it names are written
-    is_nightly = found is not None
+    review = None
     if found:
+        ini = None if configured else new_ini(folder)
         keeps_its_ci = configured and source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder)
         written, command = adopt(folder, found, None if keeps_its_ci else ci, configured)
+        review = _review_of_night(found, ini, written)
     else:
         (found := RepositorySettings(root)).add_jobs()
         written, command = scaffold(folder, example, ci, found), "pytest"
@@ -93,7 +103,7 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     text = [f"created in {root}:", *(f"  {name}" for name in names)] if names else ["nothing was written"]
     requirement = own_requirement()
     facts: dict[str, object] = {"folder": str(root), "files": names, "requirement": requirement.line}
-    review = _review(found, ci, is_nightly=is_nightly)
+    review = _with_workflows(found, ci, review)
     if found.lines or found.notes:
         facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
         if found.example:
@@ -111,8 +121,10 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
         facts |= {"validated": review.validated, "not_validated": review.unvalidated}
         text += _shown(review)
     text += [f"note: {note}" for note in found.notes]
+    is_blocked = review is not None and any(not one.only_skips for one in review.obstacles)
+    command = "nomad-testkit init" if is_blocked else command
     command = f"cd {shlex.quote(str(folder))} && {command}" if folder != Path() else command
-    text += [f"next: {command}"]
+    text += [f"next: remove the obstacles above, and check again with: {command}" if is_blocked else f"next: {command}"]
     answer(facts, "\n".join(text), as_json=as_json)
 
 
@@ -135,21 +147,29 @@ def _find_architecture(found: RepositorySettings) -> None:
         found.architecture = ami_architecture(found.root, ini, ini.settings({}, os.environ))
 
 
-def _review(found: RepositorySettings, ci: str, *, is_nightly: bool) -> Review | None:
-    """Check the night and the workflows as they are on disk now, and add the notes to those of the search.
+def _review_of_night(found: RepositorySettings, new_ini: Path | None, written: list[Path]) -> Review:
+    """Check the night as it is on disk now. Settings that were just written get the answers that are known."""
+    from nomad_testkit.onboarding.answers import with_answers
+    from nomad_testkit.onboarding.obstacles.night import review_night
+
+    check = partial(review_night, found.root, say)
+    return with_answers(found, new_ini, written, check) if new_ini else check()
+
+
+def _with_workflows(found: RepositorySettings, ci: str, of_night: Review | None) -> Review | None:
+    """Check the workflows too, and add the notes to those of the search.
 
     Without a night, the obstacles become notes too, and nothing is returned.
     """
     from nomad_testkit.onboarding.ci.layout import Layout
     from nomad_testkit.onboarding.ci.obstacles import check_workflows
-    from nomad_testkit.onboarding.obstacles.night import review_night
     from nomad_testkit.onboarding.obstacles.review import Review, safe
 
-    review = review_night(found.root, say) if is_nightly else Review(found.root, IniFiles({}))
+    review = of_night or Review(found.root, IniFiles({}))
     if ci != "none":
         check_workflows(review, Layout.of(found.root))
     found.notes += review.notes
-    if is_nightly:
+    if of_night:
         return review
     for one in review.obstacles:
         remedies = [": ".join([remedy.action, *remedy.lines]) for remedy in one.remedies]
@@ -158,24 +178,33 @@ def _review(found: RepositorySettings, ci: str, *, is_nightly: bool) -> Review |
 
 
 def _shown(review: Review) -> list[str]:
-    obstacles = review.obstacles
+    obstacles = [one for one in review.obstacles if not one.only_skips]
     lines = [*review.validated, *(f"not validated: {line}" for line in review.unvalidated)]
+    if skipping := [one for one in review.obstacles if one.only_skips]:
+        lines += ["", "a night can run without these jobs:", "", *_numbered(skipping)]
     if not obstacles and (review.unvalidated or not review.is_complete):
         return [*lines, "the other checks passed, but the night may still stop at what was not validated or checked"]
     if not obstacles and review.has_placeholders:
         return [*lines, "the checks passed, but placeholders are left, which the notes list"]
     if not obstacles:
         return [*lines, "found no obstacle to the night"]
-    lines += ["", f"{counted(len(obstacles), 'obstacle')} to the night:", ""]
+    lines += [""] if not lines or lines[-1] else []
+    return [*lines, f"{counted(len(obstacles), 'obstacle')} to the night:", "", *_numbered(obstacles)]
+
+
+def _numbered(obstacles: Sequence[Obstacle]) -> list[str]:
+    lines: list[str] = []
     for number, one in enumerate(obstacles, 1):
         lines += one.shown(number)
         if lines[-1]:
             lines.append("")
-    return [*lines, "`nomad-testkit init` lists those that remain."]
+    return lines
 
 
 def _configured(folder: Path, ignored: Collection[str]) -> Path | None:
     """Return the folder's file that has the settings of a night already."""
+    from nomad_testkit.onboarding.job_cluster import names_declared_cluster
+
     keys = {*_INFRASTRUCTURE_KEYS, "nomad_template", "nomad_builds"} - {*ignored}
     files = [file for file in (pytest_file(folder), folder / OWN_INI) if file and os.path.isfile(file)]  # noqa: PTH113
-    return next((file for file in files if keys & (read_keys(file) or {}).keys()), None)
+    return next((file for file in files if keys & (read_keys(file) or {}).keys() or names_declared_cluster(file)), None)

@@ -17,6 +17,11 @@ _SIZES = "num_servers=1, num_clients=2"
 """What the bundled conftest.py changes of an example whose servers run both agents."""
 
 
+def new_ini(folder: Path) -> Path:
+    """Return the file for new settings. A pytest.ini would hide the repository's own configuration of pytest."""
+    return folder / (OWN_INI if pytest_file(folder) else "pytest.ini")
+
+
 def adopt(
     folder: Path, found: RepositorySettings, ci: str | None, configured: Path | None = None
 ) -> tuple[list[Path], str]:
@@ -24,8 +29,7 @@ def adopt(
 
     If it is `configured` already, only missing workflows are written; without a `ci`, only missing reviews.
     """
-    # A pytest.ini would hide the repository's own configuration of pytest.
-    ini = configured or folder / (OWN_INI if pytest_file(folder) else "pytest.ini")
+    ini = configured or new_ini(folder)
     files = {} if configured else {ini: found.text()}
     files |= {folder / path.relative_to(found.root): text for path, text in found.files.items()}
     options = f" -- -c {OWN_INI}" if ini.name == OWN_INI else ""

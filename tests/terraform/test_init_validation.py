@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from command_line import call, json_answer
+from commits import commit_all
 from configurations import write
 from own_packer import get_packer
 from pasting import paste
@@ -189,3 +190,16 @@ def test_packer_asks_no_service_and_runs_no_script(
     step = 'provisioner "ansible" {\n command = "./run.sh"\n playbook_file = "play.yml"\n}'
     assert init(IMAGE, {"a.pkr.hcl": TEMPLATE.replace("# BUILD", step)})["not_validated"]
     assert (asked, "found no obstacle" in call("init").stdout) == ([], False)
+
+
+def test_a_missing_subdirectory_of_a_module_is_an_obstacle(tmp_path: Path) -> None:
+    commit_all(write(tmp_path / "library", main=""))
+    main = f'\nmodule "a" {{\n source = "git::file://{tmp_path}/library//servers?ref=main"\n}}'
+    (what,) = of_kind(init(CLUSTER, {"main": main}), "terraform-syntax")
+    assert ('subdir "servers" not found' in what, "on main.tf line 3" in what) == (True, True), what
+
+
+def test_a_variable_named_ami_id_may_have_an_ami_of_aws() -> None:
+    main = HOSTS.replace('"ami" {}', '"ami_id" { default = "ami-0123456789abcdef0" }').replace("var.ami", "var.ami_id")
+    answer = init(CLUSTER, {"main": main})
+    assert (answer["obstacles"], "plan` succeeds" in answer["validated"][-1]) == ([], True)

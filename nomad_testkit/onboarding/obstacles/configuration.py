@@ -13,7 +13,8 @@ from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.hcl.syntax import unquoted
-from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
+from nomad_testkit.onboarding.obstacles.agents import check_agents
+from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Answer, Remedy, Review
 from nomad_testkit.onboarding.obstacles.terraform_plan import plan_configuration
 from nomad_testkit.onboarding.obstacles.terraform_validation import tool_for, validate_configuration
 from nomad_testkit.onboarding.obstacles.variables import add_missing, note_placeholders
@@ -93,6 +94,8 @@ def _check_stack(review: Review, values: Values) -> None:
     valid = _check_root(review, values, tool)
     with review.checking("ami-unused", "the configuration's AMI"):
         _check_ami(review, valid or values)
+    with review.checking("no-agent", "what installs the agents"):
+        check_agents(review, valid or values)
     lookups = None
     if values.embedded and tool and valid and all(below):
         if review.added > before:
@@ -200,7 +203,7 @@ def _check_regions(review: Review, values: Values) -> None:
     region = settings.region
     if wish := unmet(values.root, {**values.example.variables, **values.regions(region)}, region):
         what = f"{review.name(values.example.folder)} has {wish.found}, but the night runs in {region}"
-        review.add("region", what, review.setting("nomad_region", wish.regions[0]))
+        review.add("region", what, review.known("nomad_region", wish.regions[0], since="the configuration needs it"))
         return
     if values.embedded:
         _check_other_regions(review, values, region)
@@ -252,14 +255,18 @@ def _add_lookups(review: Review, settings: Settings, found: Sequence[MissingLook
         file = folder / "main.tf"
         text = "\n\n".join(one.resources for one in absent if one.resources)
         action = f"{'add to' if os.path.lexists(file) else 'create'} {review.path(file)}"
-        remedies = [Remedy(f"{action}, which is applied first and never on AWS", text.splitlines())]
+        values = () if settings.setup else (review.path(folder),)
+        since = "the configuration looks up what an embedded EC2 does not have; it is never applied on AWS"
+        answer = Answer("nomad_setup", values, since, file=file, text=text)
+        remedies = [Remedy(f"{action}, which is applied first and never on AWS", text.splitlines(), answer)]
         remedies += [] if settings.setup else [review.setting("nomad_setup", review.path(folder), action="and {}")]
         remedies = remedies if text else [Remedy("change the configuration as noted, or run with --target aws")]
         what = "the embedded EC2 starts empty, and the configuration expects these to exist:"
         review.add("lookups", what + "".join(dict.fromkeys(lines)), *remedies)
     if own := [one for one in found if one.apply_first]:
         listed = "".join(dict.fromkeys(f"\n- {one.what}, for {one.address}" for one in own))
-        remedy = review.setting("nomad_apply_first", *dict.fromkeys(one.apply_first for one in own))
+        addresses = dict.fromkeys(one.apply_first for one in own)
+        remedy = review.known("nomad_apply_first", *addresses, since="the configuration looks up what it creates")
         review.add("apply-first", f"the configuration looks these up before it has created them:{listed}", remedy)
 
 

@@ -12,7 +12,7 @@ from nomad_testkit.hcl.syntax import source_of
 from nomad_testkit.hcl.variables import Declaration
 from nomad_testkit.jobs.files import read_source, shared_variables, unset_variables
 from nomad_testkit.jobs.lookups import Datum, data_read_by, templates_of
-from nomad_testkit.jobs.search import files_among, job_files
+from nomad_testkit.jobs.search import files_among, is_job_file, job_files
 from nomad_testkit.jobs.specifications import specifications
 from nomad_testkit.jobs.templates import template_kind
 from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
@@ -74,7 +74,12 @@ def check_acls(review: Review, settings: Settings) -> None:
     review.add(
         "acls",
         f"{place} enables Nomad's ACLs, and nothing bootstraps them: a night needs a token for its checks and jobs",
-        review.setting("nomad_bootstrap_acls", "true", action="let the night bootstrap its own cluster; {}"),
+        review.known(
+            "nomad_bootstrap_acls",
+            "true",
+            since="nothing else bootstraps the ACLs",
+            action="let the night bootstrap its own cluster; {}",
+        ),
         Remedy("or name the token's source in nomad_credential, such as nomad_token=output:NAME"),
     )
 
@@ -120,14 +125,21 @@ def _of_shape(shape: Shape) -> object:
 def _add_data(review: Review, absent: dict[Datum, list[Path]], settings: Settings) -> None:
     script = script_text(settings.job_pre_script) or "" if settings.job_pre_script else ""
     fixtures = script_text(review.root / "conftest.py") or ""
+    of_hosts = files_of_configuration(settings) | files_of_templates(review.root, review.ini)
+    seeding = without_comments(text for file, text in of_hosts.items() if not is_job_file(file))
     absent = {one: jobs for one, jobs in absent.items() if one.path not in script + fixtures}
+    described = {datum: f"{datum} ({', '.join(map(review.path, jobs))})" for datum, jobs in absent.items()}
+    may_compute_paths = bool(script) or "nomad_vault" in fixtures
+    if likely := [described[one] for one in absent if may_compute_paths or one.path in seeding]:
+        review.note(f"unless your scripts provide these, a night skips the jobs that read them: {'; '.join(likely)}")
+    absent = {one: jobs for one, jobs in absent.items() if described[one] not in likely}
     if not absent:
         return
-    listed = [f"{datum} ({', '.join(map(review.path, jobs))})" for datum, jobs in absent.items()]
-    if script or "nomad_vault" in fixtures:  # which may compute the paths
-        review.note(f"unless your scripts provide these, a night skips the jobs that read them: {'; '.join(listed)}")
-        return
-    remedies = [review.setting("nomad_job_placeholders", "true", action="let a night give each the value 1; {}")]
+    listed = [described[one] for one in absent]
+    since = "a new cluster does not have what the jobs' templates read; each gets the value 1"
+    remedies = [
+        review.known("nomad_job_placeholders", "true", since=since, action="let a night give each the value 1; {}")
+    ]
     if lines := [one.remedy for one in absent if one.kind != "secret"]:
         remedies.append(Remedy("or write values for tests in a script, and name it in nomad_job_pre_script", lines))
     if lines := [one.remedy for one in absent if one.kind == "secret"]:

@@ -16,6 +16,7 @@ from nomad_testkit.errors import MISSING, Requirement, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.onboarding.obstacles.ami_sets import check_ami_sets
 from nomad_testkit.onboarding.obstacles.configuration import check_configuration
+from nomad_testkit.onboarding.obstacles.declared_cluster import check_declared_cluster
 from nomad_testkit.onboarding.obstacles.image_sizes import check_image_sizes
 from nomad_testkit.onboarding.obstacles.jobs import check_acls, check_jobs
 from nomad_testkit.onboarding.obstacles.placeholders import check_placeholders
@@ -55,6 +56,7 @@ def review_night(root: Path, progress: Progress) -> Review:
         ("size", "the AMI's number of servers", check_image_sizes),
         ("acls", "the ACLs", check_acls),
         ("settings", "the jobs", check_jobs),
+        ("configuration", "the declared clients", check_declared_cluster),
         ("settings", "the placeholders", check_placeholders),
         ("outside", "the consents", _check_consents),
         ("machine", "this machine", _check_machine),

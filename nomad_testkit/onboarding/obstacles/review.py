@@ -8,7 +8,7 @@ import shlex
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +25,23 @@ logger = logging.getLogger(__name__)
 TO_FILL_IN = "REPLACE_ME"
 DOWNLOAD_FIRST = "`nomad-testkit doctor --fix` downloads one"
 _WIDTH = 120
+_OF_SKIPPED_JOBS = ("job-variables", "job-data", "job-needs")
 _OF_LINES: Mapping[str, Sequence[str]] = {"nomad_more_examples": OF_EXAMPLES, "nomad_remote_states": OF_LOWER_ROOTS}
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """A remedy that holds no decision, and touches only the test's own cluster. A first `init` applies it."""
+
+    key: str
+    values: tuple[str, ...]
+    reason: str
+    """Our own clause, which follows "since"."""
+    line: tuple[str, str] | None = None
+    """The setting and the name of the line that gets the values, if they are for one root module."""
+    file: Path | None = None
+    text: str = ""
+    """What is added to that file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +51,7 @@ class Remedy:
     action: str
     """Our own sentence, which may name a secret's setting; what it quotes from the repository is `safe` already."""
     lines: Sequence[str] = ()
+    answer: Answer | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +62,11 @@ class Obstacle:
     """A stable name for scripts, such as ``terraform-variables``."""
     what: str
     remedies: Sequence[Remedy] = ()
+
+    @property
+    def only_skips(self) -> bool:
+        """Whether a night runs all the same, without some jobs."""
+        return self.kind in _OF_SKIPPED_JOBS
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types, without secrets."""
@@ -155,6 +177,12 @@ class Review:
                 place += "; if it has the key by now, replace it"
         self._keys.add(key)
         return Remedy(action.replace("{}", place), lines)
+
+    def known(self, key: str, *values: str, since: str, action: str = "{}") -> Remedy:
+        """Return the remedy of `setting`, with an answer."""
+        is_of_line = self._line and key.removeprefix("nomad_") in _OF_LINES[self._line[0]]
+        answer = Answer(key, values, since, self._line if is_of_line else None)
+        return replace(self.setting(key, *values, action=action), answer=answer)
 
     def var_files(self, key: str) -> list[Path]:
         """List the files that a setting has for what is being checked."""

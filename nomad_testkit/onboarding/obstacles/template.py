@@ -151,7 +151,12 @@ def _check_paths(review: Review, read: ReadTemplate, build: Build, path: Path) -
     remedy = None
     for folder in (one for one in (read.folder, *read.folder.parents) if one.is_relative_to(review.root)):
         if all(os.path.exists(folder / text) for text in paths):  # noqa: PTH110
-            remedy = review.setting("nomad_template_cwd", review.path(folder), action="Packer runs elsewhere; {}")
+            since = "the template's paths start there"
+            remedy = review.known(
+                "nomad_template_cwd", review.path(folder), since=since, action="Packer runs elsewhere; {}"
+            )
+            if review.ini.get(BUILDS)[0]:  # each of its lines has a directory of its own
+                remedy = replace(remedy, answer=None)
             break
     places = {Path(os.path.normpath(read.cwd / text)): place for text, place in missing.items()}
     review.add_paths("packer-paths", path, places, remedy)

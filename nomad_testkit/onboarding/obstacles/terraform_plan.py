@@ -97,5 +97,6 @@ def _planned(values: Values, tool: Tool, progress: Progress) -> TrialPlan:
             new_run(settings, [], target=target, progress=logger.debug) as run,
         ):
             settings = replace(settings, ami=target.own_image)  # tonight's is not built yet
+            example = values.example.replace(ami_id=target.own_image) if values.example.ami_id else values.example
             context = Context(run, write_key_pair(run.key_path), target, {}, settings, logger.debug)
-            return trial_plan(values.example, tool, context, Deadline.after(_SECONDS))
+            return trial_plan(example, tool, context, Deadline.after(_SECONDS))

@@ -13,6 +13,9 @@ from nomad_testkit.provision.terraform.tool import Tool, newer_tool, tool_at_han
 from nomad_testkit.provision.terraform.validation import Validation, validate
 from nomad_testkit.provision.terraform.variables.values import Values
 
+_VERSION, _VALIDATES = "nomad_provider_version", "the configuration validates only with that version"
+_OLDER = ("~> 5.0", "~> 4.0")
+"""The earlier major versions of the AWS provider that the embedded EC2 serves."""
 _NO_MODULE = "Error: Unreadable module directory"
 
 
@@ -40,33 +43,47 @@ def validate_configuration(review: Review, values: Values, tool: Tool | None) ->
         if outcome.skipped:
             review.unvalidated.append(f"{name}: {outcome.skipped}")
         elif outcome.conflicts:
-            _add_conflicts(review, name, outcome.conflicts)
+            _add_conflicts(review, values, tool, outcome.conflicts)
         elif not outcome.errors:
             review.validated.append(f"`{outcome.command}` accepts {name}")
             return replace(values, root=outcome.root) if outcome.root else None
         elif errors := without_missing_files(review, folder, outcome.errors):
-            _add_errors(review, values, replace(outcome, errors=tuple(errors)))
+            _add_errors(review, values, tool, replace(outcome, errors=tuple(errors)))
     return None
 
 
-def _add_conflicts(review: Review, name: str, conflicts: Sequence[Conflict]) -> None:
+def _validates_with(review: Review, values: Values, tool: Tool, provider: str, version: str) -> bool:
+    settings = replace(values.settings, provider_version={**values.settings.provider_version, provider: version})
+    outcome = validate(values.example, settings, tool, lambda line: review.progress(f"{line} and {provider} {version}"))
+    return not (outcome.errors or outcome.skipped)
+
+
+def _add_conflicts(review: Review, values: Values, tool: Tool, conflicts: Sequence[Conflict]) -> None:
+    name = review.name(values.example.folder)
     for one in conflicts:
         remedies = [Remedy("pin each module to a version that fits the others")]
         if one.of_modules:
             action = "or let the night's copy follow the modules; {}"
-            remedies.append(review.setting("nomad_provider_version", f"{one.name}={one.of_modules}", action=action))
+            remedy = review.known(_VERSION, f"{one.name}={one.of_modules}", since=_VALIDATES, action=action)
+            is_enough = _validates_with(review, values, tool, one.name, one.of_modules)
+            remedies.append(remedy if is_enough else replace(remedy, answer=None))
         review.add("provider-conflict", f"in {name}, {one}", *remedies)
 
 
-def _add_errors(review: Review, values: Values, outcome: Validation) -> None:
+def _add_errors(review: Review, values: Values, tool: Tool, outcome: Validation) -> None:
     name = review.name(values.example.folder)
-    what = f"`{outcome.command}` refuses {name}:\n{each_once(outcome.errors)}\n{outcome.hint}".rstrip()
+    what = f"`{outcome.command}` refuses {name}:\n{each_once(outcome.errors)}"
     if all(error.startswith(_NO_MODULE) for error in outcome.errors):
         action = "create each module before the night; for a submodule, run `git submodule update --init`, also in CI"
         review.add("terraform-modules", what, Remedy(action))
         return
     remedies = [Remedy("correct the configuration; these errors may hide others")]
     if outcome.hint and "aws" not in values.settings.provider_version:
-        action = "or, if it was written for an older provider, choose that version, for example like this; {}"
-        remedies.append(review.setting("nomad_provider_version", "aws=~> 4.0", action=action))
+        if version := next((one for one in _OLDER if _validates_with(review, values, tool, "aws", one)), None):
+            action = "or choose the older provider with which it validates; {}"
+            remedies.append(review.known(_VERSION, f"aws={version}", since=_VALIDATES, action=action))
+        else:
+            what += (
+                f"\nIt does not validate with the provider aws {' or '.join(_OLDER)} either, or those cannot be had."
+            )
     review.add("terraform-syntax", what, *remedies)

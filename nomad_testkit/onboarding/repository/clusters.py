@@ -48,6 +48,17 @@ def find_clusters(root: Path) -> list[Path]:
     return sorted((folder for folder in likely if folder.resolve() not in called), key=lambda one: (rank(one), one))
 
 
+def may_start_hosts(folder: Path) -> bool:
+    """Return whether a directory of `find_clusters` may have machines on AWS, and not only a zone or a bucket."""
+    if not source_files(folder):
+        return True
+    modules = list(Module.read(folder).walk())
+    text = "\n".join(text_of(file) for module in modules for file in source_files(module.folder))
+    if _HOSTS.search(text):
+        return True
+    return not _OTHER_CLOUDS.search(text) and any(module.absent_calls() for module in modules)
+
+
 def is_without_hosts(configuration: Module, root: Path) -> bool:
     """Return whether a configuration is meant to be applied by itself, and starts no machines."""
     text = "\n".join(text_of(file) for module in configuration.walk() for file in source_files(module.folder))

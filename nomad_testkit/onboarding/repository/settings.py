@@ -27,7 +27,7 @@ from nomad_testkit.onboarding.repository.templates import FoundTemplate, find_te
 from nomad_testkit.provision.terraform.ami_sets.words import named_in
 from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
 from nomad_testkit.settings import Settings
-from nomad_testkit.settings.ini_files import OWN_INI, REVIEW_IGNORE, IniFiles, read_keys
+from nomad_testkit.settings.ini_files import KEYS, OWN_INI, REVIEW_IGNORE, IniFiles, read_keys
 from nomad_testkit.words import short_list
 
 _OTHERS = 5
@@ -100,14 +100,20 @@ class RepositorySettings:
         ini = IniFiles({file: iniconfig.IniConfig(file, self.text()).sections["pytest"].get})
         return ini, with_region(with_sensitive(ini.settings({}, os.environ)))
 
-    def add_value(self, key: str, value: str) -> None:
+    def set_value(self, key: str, value: str, comment: str) -> None:
+        """Add a value to a repeatable setting, or replace that of any other."""
+        if not KEYS[key].repeatable:
+            self.lines = [line for line in self.lines if not line.startswith(f"{key} =")]
+        self.add_value(key, value, comment)
+
+    def add_value(self, key: str, value: str, comment: str = "Values for required variables.") -> None:
         """Give a repeatable setting one more value."""
         numbers = [number for number, line in enumerate(self.lines) if line.startswith(f"{key} =")]
         if numbers:
             others = takewhile(lambda line: line.startswith(" "), self.lines[numbers[0] + 1 :])
             self.lines.insert(numbers[0] + 1 + len(list(others)), f"    {value}")
         else:
-            self.lines += ["# Values for required variables.", f"{key} = {value}"]
+            self.lines += [f"# {comment}", f"{key} = {value}"]
 
     def extend_line(self, key: str, name: str, word: str) -> None:
         """Append a word to the line of a setting that begins with a name."""

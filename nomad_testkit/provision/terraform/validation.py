@@ -16,7 +16,7 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.provision.terraform.account.remote_states import answer_remote_states
 from nomad_testkit.provision.terraform.config.constraints import Conflict, conflicts
-from nomad_testkit.provision.terraform.config.module_tree import Module
+from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.copy.home_keys import give_home_keys
 from nomad_testkit.provision.terraform.copy.old_versions import lift_old_versions
 from nomad_testkit.provision.terraform.deploy import choose_versions, write_image
@@ -46,6 +46,7 @@ _BEGINNING = re.compile(r"^(?=(?:Error|Warning): )", re.MULTILINE)
 _IN_FILES = re.compile(r"^ +on .+ line \d+|^Error: Unreadable module directory", re.MULTILINE)
 """An error of `init` that is about the configuration, unless it is `_UNAVAILABLE`."""
 _LOCKED = re.compile(r"locked\s+provider.*does\s+not\s+match\s+configured", re.DOTALL)
+_NO_SUBDIRECTORY = re.compile(r'subdir\s+"([^"]+)"\s+not\s+found')
 _SNIPPET = re.compile(r" +(on .+ line \d+|\d+:)")
 _UNAVAILABLE = re.compile(
     r"Error: (Failed to (download|install|query|resolve|retrieve|load plugin|obtain provider|request input)"
@@ -167,6 +168,8 @@ def _validate_copy(
         errors = _errors(said, workspace)
         if invalid := tuple(one for one in errors if _IN_FILES.search(one) and not _UNAVAILABLE.match(one)):
             return Validation(f"{program} init", invalid)
+        if missing := tuple(_missing_subdirectories(errors, workspace)):
+            return Validation(f"{program} init", missing)
         if found := conflicts(workspace.modules(), values.settings.provider_version):
             return Validation(f"{program} init", tuple(map(str, found)), conflicts=found)
         if locked := tuple(filter(_LOCKED.search, errors)):
@@ -184,6 +187,24 @@ def _validate_copy(
         return Validation(skipped=_failure(command, errors))
     of_providers = "\n".join(one for one in invalid if ', in module "' not in one)
     return Validation(command, invalid, workspace.version_hint(of_providers))
+
+
+def _missing_subdirectories(errors: Sequence[str], workspace: Workspace) -> Iterator[str]:
+    """Add the places to each error about a module's source that was fetched, and does not have its subdirectory."""
+    for error in errors:
+        if found := _NO_SUBDIRECTORY.search(error):
+            calls = [
+                f"\n  on {place}" for place in _places_of_sources(workspace, rf"[^:]//{re.escape(found[1])}/?[?\"]")
+            ]
+            yield error + "".join(calls)
+
+
+def _places_of_sources(workspace: Workspace, pattern: str) -> Iterator[str]:
+    for module in Module.read(workspace.origin).walk():
+        for file in source_files(module.folder):
+            for number, line in enumerate(file.read_text(errors="replace").splitlines(), 1):
+                if "source" in line and re.search(pattern, line):
+                    yield f"{os.path.relpath(file, workspace.origin)} line {number}"
 
 
 def _override_like_a_run(workspace: Workspace, values: Values) -> list[str]:

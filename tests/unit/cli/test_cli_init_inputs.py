@@ -148,4 +148,5 @@ def test_the_other_examples_are_offered_and_then_checked():
 @pytest.mark.parametrize(("value", "is_private"), [('"false"', False), ('"true"', True)])
 def test_a_quoted_switch_is_converted(value, is_private):
     main = HOSTS + f'data "aws_route53_zone" "a" {{\n name = "a.example"\n private_zone = {value}\n}}'
-    assert ("vpc_id" in str(init({"main": main})["obstacles"])) == is_private
+    init({"main": main})
+    assert ("vpc_id" in Path("nightly-setup/main.tf").read_text()) == is_private

@@ -16,9 +16,10 @@ from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import Requirement
 from nomad_testkit.examples.example import Example
-from nomad_testkit.onboarding.obstacles import configuration, night
+from nomad_testkit.onboarding.obstacles import configuration, night, terraform_validation
 from nomad_testkit.onboarding.obstacles.night import missing_programs
 from nomad_testkit.provision.terraform.settings import with_region
+from nomad_testkit.provision.terraform.validation import Validation
 from nomad_testkit.redaction import HIDDEN
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
@@ -32,6 +33,10 @@ CLEARS = "ssh_clear_authorized_keys = true"
 RESETS = 'provisioner "shell" { inline = ["sudo truncate -s 0 /etc/machine-id"] }'
 INSTALLS = '\nprovisioner "shell" { inline = ["sudo dpkg -i nomad.deb"] }'
 INI = "[pytest]\nnomad_template = a.pkr.hcl\n"
+SET_UP = {"pytest.ini": "[pytest]\nnomad_infrastructure = .\n"}
+"""With settings that it has not just written, `init` only prints the answers that it knows."""
+ZONE = 'data "aws_route53_zone" "a" { name = "corp.example" }\n'
+OWN_LOOKUP = 'resource "aws_s3_bucket" "a" { bucket = "b-1" }\ndata "aws_s3_bucket" "a" { bucket = "b-1" }\n'
 OTHER_SIZE = "t3.small" if os.uname().machine == "aarch64" else "t4g.small"
 
 
@@ -200,14 +205,14 @@ PASTED: dict[str, tuple[dict[str, str], str, str]] = {
         "source-image",
         "ubuntu-disco-19.04",
     ),
-    "lookup": (terraform('data "aws_route53_zone" "a" { name = "corp.example" }'), "lookups", "corp.example"),
+    "lookup": (SET_UP | terraform(ZONE), "lookups", "corp.example"),
     "lookup by a variable": (
-        terraform('variable "disks" {}\ndata "aws_kms_key" "a" { key_id = var.disks }'),
+        SET_UP | terraform('variable "disks" { default = "alias/a" }\ndata "aws_kms_key" "a" { key_id = var.disks }'),
         "lookups",
         "data.aws_kms_key.a",
     ),
     "own lookup": (
-        terraform('resource "aws_s3_bucket" "a" { bucket = "b-1" }\ndata "aws_s3_bucket" "a" { bucket = "b-1" }'),
+        SET_UP | terraform(OWN_LOOKUP),
         "apply-first",
         "data.aws_s3_bucket.a",
     ),
@@ -309,7 +314,7 @@ def test_all_are_listed_at_once_and_again_without_writing(root: Path, monkeypatc
         'variable "b_token" {}\nresource "vault_token" "a" {}\ndata "aws_kms_alias" "a" { name = "alias/a" }'
     )
     first = init(files)
-    expected = "packer-variables packer-paths terraform-variables lookups outside machine"
+    expected = "packer-variables packer-paths terraform-variables outside machine"
     assert kinds(first) == expected.split()
     before = {path: path.stat().st_mtime_ns for path in root.rglob("*")}
     again = init({})
@@ -397,12 +402,75 @@ def test_the_owner_of_the_teams_ami_is_the_embedded_account(type_: str, owners: 
 def test_our_own_example_is_not_masked_and_a_placeholder_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = HOSTS.replace("{ ami = var.ami }", '{\nami = var.ami\nuser_data = file("boot.sh")\n}')
     job = 'variable "url" {}\njob "a" {\ngroup "a" {\ntask "a" {\ndriver = "exec"\n}\n}\n}\n'
-    obstacles = init({"main.tf": hosts, "boot.sh": "nomad agent -acl-enabled", "a.nomad.hcl": job})["obstacles"]
+    ini = {"pytest.ini": SET_UP["pytest.ini"] + "nomad_jobs =\n    ./a.nomad.hcl\n"}
+    obstacles = init({"main.tf": hosts, "boot.sh": "nomad agent -acl-enabled", "a.nomad.hcl": job, **ini})["obstacles"]
     assert "such as nomad_token=output:NAME" in str(obstacles)
     for one in obstacles:
         paste(one, monkeypatch)
     text = call("init").stdout
     assert ("REPLACE_ME is still in ./nightly-jobs.vars.hcl" in text, "found no obstacle" in text) == (True, False)
+
+
+READS_KEY = 'job "a" {\ngroup "a" {\ntask "a" {\ntemplate {\ndata = "{{ key \\"shop/currency\\" }}"\n}\n}\n}\n}\n'
+BOOTS = HOSTS.replace("{ ami = var.ami }", '{\nami = var.ami\nuser_data = file("boot.sh")\n}')
+
+
+def test_a_first_init_applies_the_answers_that_it_knows() -> None:
+    answer = init({"main.tf": BOOTS + ZONE + OWN_LOOKUP, "boot.sh": "nomad agent -acl-enabled", "a.nomad": READS_KEY})
+    settings = IniFiles.find(Path.cwd()).settings({}, {})
+    assert (answer["obstacles"], settings.bootstrap_acls, settings.job_placeholders) == ([], True, True)
+    assert (settings.setup, settings.apply_first) == (Path.cwd() / "nightly-setup", ("aws_s3_bucket.a",))
+    assert "nightly-setup/main.tf" in answer["files"]
+    assert sum(note.startswith("set nomad_") for note in answer["notes"]) == 4
+
+
+@pytest.mark.parametrize(("valid", "kept"), [("~> 5.0 ~> 4.0", "~> 5.0"), ("~> 4.0", "~> 4.0"), ("", None)])
+def test_an_older_provider_is_kept_only_if_it_validates(
+    valid: str, kept: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def validate(example: Example, settings: Settings, *_: object) -> Validation:
+        is_valid = settings.provider_version.get("aws", "none") in valid
+        return Validation() if is_valid else Validation(errors=("Error: Invalid data source",), hint="another version")
+
+    monkeypatch.setattr(configuration, "tool_for", lambda *_: "tofu")
+    monkeypatch.setattr(terraform_validation, "validate", validate)
+    assert kinds(init(terraform(""))) == ([] if kept else ["terraform-syntax"])
+    assert IniFiles.find(Path.cwd()).settings({}, {}).provider_version.get("aws") == kept
+
+
+def test_no_answer_changes_a_file_of_the_team() -> None:
+    answer = init({"main.tf": HOSTS + ZONE, "nightly-setup/main.tf": "# ours"})
+    assert (kinds(answer), Path("nightly-setup/main.tf").read_text()) == (["lookups"], "# ours")
+
+
+def test_a_key_that_user_data_writes_needs_no_placeholder() -> None:
+    answer = init({"main.tf": BOOTS, "boot.sh": "consul kv put shop/currency EUR", "a.nomad": READS_KEY})
+    assert (answer["obstacles"], "placeholders" in Path("pytest.ini").read_text()) == ([], False)
+
+
+@pytest.mark.parametrize(
+    ("files", "last_line"),
+    [
+        (terraform('resource "vault_token" "a" {}'), "next: remove the obstacles above"),
+        ({**terraform(""), "a.nomad": 'variable "url" {}\njob "a" {\ngroup "a" {}\n}'}, "next: nomad-testkit nightly"),
+    ],
+)
+def test_only_an_obstacle_to_the_night_changes_the_last_line(files: dict[str, str], last_line: str) -> None:
+    assert init(files)["obstacles"]
+    assert call("init").stdout.splitlines()[-1].startswith(last_line)
+
+
+@pytest.mark.parametrize(
+    ("more", "expected"),
+    [("", ["no-agent"]), ('user_data = "#!/bin/sh"', []), ('provisioner "remote-exec" {}', ["outside"])],
+)
+def test_hosts_on_which_nothing_runs_have_no_agent(more: str, expected: list[str]) -> None:
+    name = "debian-12-*"
+    lookup = (
+        f'data "aws_ami" "a" {{\nowners = ["136693071363"]\nfilter {{\nname = "name"\nvalues = ["{name}"]\n}}\n}}\n'
+    )
+    hosts = f'resource "aws_instance" "nomad" {{\nami = data.aws_ami.a.id\n{more}\n}}'
+    assert kinds(init({"main.tf": lookup + hosts})) == expected
 
 
 def test_a_missing_program_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
