@@ -578,6 +578,20 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("Newcomers.bring", 'finding.severity == "warning" and all', "all"),
         ("Newcomers.bring", 'finding.severity == "warning" and not', "not"),
     ],
+    ("scenarios/jobs/rounds.py", "job_selection"): [
+        ("require_judged", "event.file in edited and", "False and"),
+        ("require_judged", "min_judged is not None and", "min_judged and"),
+        ("run_chosen", "if left and", "if False and"),
+        ("_crowded_out", " and needs(job, missing)", " and False"),
+    ],
+    ("scenarios/jobs/selection.py", "job_selection"): [
+        ("concerned", "checksums.items() ^ earlier", "checksums.items() - earlier"),
+        ("concerned", "return list(jobs)", "pass"),
+    ],
+    ("scenarios/jobs/misfits.py", "job_misfits"): [("judge_fit", "if impossible:", "if True:")],
+    ("jobs/declaring.py", "declaring"): [
+        ("declare", " and not any(other.missing_on(extended) for other in taken)", "")
+    ],
     ("nightly/output/folding.py", "folding"): [
         ("_edits_behind", "if not own:", "if False:"),
         ("_is_about", " and closes(loss.items, subject.protocol, subject.port)", ""),
