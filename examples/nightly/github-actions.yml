@@ -1,4 +1,4 @@
-# .github/workflows/nomad.yml: build the AMI, test it and its cluster, and rehearse the rollout from the last good AMI.
+# .github/workflows/nomad.yml: test what the repository has: its AMI, its cluster, its jobs and their rollout.
 # It all runs on the runner, without an AWS account. The settings are pytest's: nomad_infrastructure and nomad_template.
 name: nomad
 
