@@ -146,7 +146,7 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
         expected, True
     ), causes()
     assert 'host_volumes = ["store-data", "store-date"]' in "".join(one["remedy"] for one in verdict()["failures"])
-    assert verdict()["review"]["left_to_night"] == ["job batch", "job daemon", "job store", "job worker"]
+    assert verdict()["review"]["left_to_night"] == ["job batch", "job daemon", "job store", "job worker in ops"]
     assert {"job front", "job web"} <= {f"{one['kind']} {one['subject']}" for one in verdict()["results"]}
     status = subprocess.run(["git", "status", "--porcelain"], capture_output=True, text=True, check=True)
     assert "nomad-artifacts" not in status.stdout
