@@ -50,4 +50,4 @@ def _apply(answer: Answer, found: RepositorySettings, written: list[Path]) -> No
             found.extend_line(*answer.line, shlex.quote(f"{answer.key.removeprefix('nomad_')}={value}"))
         else:
             found.set_value(answer.key, value, f"Since {answer.reason}.")
-        found.notes.append(f"set {answer.key} = {value}, since {answer.reason}")
+        found.notes.append(f"wrote the setting {answer.key} = {value}, since {answer.reason}")

@@ -421,7 +421,7 @@ def test_a_first_init_applies_the_answers_that_it_knows() -> None:
     assert (answer["obstacles"], settings.bootstrap_acls, settings.job_placeholders) == ([], True, True)
     assert (settings.setup, settings.apply_first) == (Path.cwd() / "nightly-setup", ("aws_s3_bucket.a",))
     assert "nightly-setup/main.tf" in answer["files"]
-    assert sum(note.startswith("set nomad_") for note in answer["notes"]) == 4
+    assert sum(note.startswith("wrote the setting nomad_") for note in answer["notes"]) == 4
 
 
 @pytest.mark.parametrize(("valid", "kept"), [("~> 5.0 ~> 4.0", "~> 5.0"), ("~> 4.0", "~> 4.0"), ("", None)])
