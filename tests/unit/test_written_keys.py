@@ -17,7 +17,13 @@ from nomad_testkit.settings.ini_files import KEYS
 
 ROWS: dict[str, list[str]] = tomllib.loads((ROOT / "tests/written_keys.toml").read_text())
 ONLY_MENTIONED = {"nomad_clients", "nomad_example", "nomad_servers"}
-ONLY_AS_COMMENTS = {"nomad_job_var_file", "nomad_more_examples", "nomad_review_ignore"}
+ONLY_AS_COMMENTS = {
+    "nomad_consul_version",
+    "nomad_job_var_file",
+    "nomad_more_examples",
+    "nomad_nomad_version",
+    "nomad_review_ignore",
+}
 OF_THE_CI = re.compile(r"PATH|GH_TOKEN|GIT_\w+|RUNNER_\w+")
 """The variables that configure the runner, and neither the kit nor its tools."""
 

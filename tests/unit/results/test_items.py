@@ -243,7 +243,9 @@ def test_a_destruction_is_accepted_until_the_start_has_it(monkeypatch: pytest.Mo
     (entry,) = accept(destroyed(2))
     stored = Record({"a": Group({})}, results=judge([], [], [], [entry], TODAY).remembered).describe()
     start = Record.from_description(stored)
-    request = session_request(Mock(start=Mock(baseline=start))) if is_night else SessionRequest()
+    request = (
+        session_request(Mock(start=Mock(baseline=start), planned=(Mock(), Mock()))) if is_night else SessionRequest()
+    )
     monkeypatch.setattr(judging, "request_of", lambda config: request)
     monkeypatch.setattr(judging, "baseline_of", lambda config: None if is_night else start)
     for one, is_covered in ((replace(entry, once="new"), True), (replace(entry, reason="edited"), False)):
