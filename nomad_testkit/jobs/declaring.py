@@ -42,7 +42,7 @@ def declare(jobs: Sequence[Json]) -> DeclaredCluster:
     for demand in sorted(demands, key=_rank):
         for number, (client, taken) in enumerate(clients):
             extended = demand.added_to(client)
-            if extended and not any(other.missing_on(extended) for other in taken):
+            if extended and all(_serves(extended, one) for one in (*taken, demand)):
                 clients[number] = extended, [*taken, demand]
                 break
         else:
@@ -121,6 +121,16 @@ def _new_client(demand: Demand) -> DeclaredClient:
     return client
 
 
+def _serves(client: DeclaredClient, demand: Demand) -> bool:
+    """A table with a name is one machine, which is too few for allocations that cannot share a client."""
+    needs_several = demand.has_own_clients and demand.count > 1 and not _is_one_machine(_new_client(demand))
+    return not demand.missing_on(client) and not (needs_several and _is_one_machine(client))
+
+
+def _is_one_machine(client: DeclaredClient) -> bool:
+    return bool(client.name or client.hostname)
+
+
 def _with_room(client: DeclaredClient, taken: Sequence[Demand], every: Sequence[Demand]) -> DeclaredClient:
     """Give a client room for all that may be placed on it, and as much as the default for the next jobs."""
     spare, fitting = DeclaredClient(), [demand for demand in every if not demand.missing_on(client)]
@@ -129,7 +139,7 @@ def _with_room(client: DeclaredClient, taken: Sequence[Demand], every: Sequence[
     alike = max((demand.count for demand in taken if demand.has_own_clients), default=1)
     return replace(
         client,
-        count=1 if client.name or client.hostname else min(alike, _MOST_ALIKE),
+        count=1 if _is_one_machine(client) else min(alike, _MOST_ALIKE),
         cpu=1000 * math.ceil(cpu / 1000),
         memory=1024 * math.ceil(memory / 1024),
     )

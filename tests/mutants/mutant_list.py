@@ -590,7 +590,8 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ],
     ("scenarios/jobs/misfits.py", "job_misfits"): [("judge_fit", "if impossible:", "if True:")],
     ("jobs/declaring.py", "declaring"): [
-        ("declare", " and not any(other.missing_on(extended) for other in taken)", "")
+        ("declare", "(*taken, demand)", "(demand,)"),
+        ("_serves", "needs_several and", "False and"),
     ],
     ("nightly/output/folding.py", "folding"): [
         ("_edits_behind", "if not own:", "if False:"),

@@ -147,3 +147,10 @@ def test_a_near_miss_is_named(typo, meant):
 )
 def test_constraints_are_evaluated_as_by_nomad(operator, value, meeting, failing):
     assert list(filter(Constraint("${meta.x}", operator, value).holds_for, [*meeting, *failing])) == meeting
+
+
+@pytest.mark.parametrize("datacenters", [["*"], ["dc1"]])  # which decide whose client is declared first
+def test_a_job_that_needs_several_clients_does_not_get_a_named_one(datacenters):
+    several = job(group={**port(80), "Count": 2}, Datacenters=datacenters)
+    clients = declare([job("${attr.unique.hostname} = inky"), several]).clients.values()
+    assert sorted((client.hostname, client.count) for client in clients) == [("", 2), ("inky", 1)]
