@@ -319,7 +319,7 @@ class _Prover:
         if self._next_progress.passed:
             self._next_progress = Deadline.after(PROGRESS)
             logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(self.proofs), _brief(waiting[0]))
-        return Pending("")
+        return Pending(f"{len(waiting)} of {len(self.proofs)} are not judged yet")
 
     def _look_at(self, proofs: Sequence[Proof]) -> None:
         down = [proof for proof in proofs if not proof.has_come_up]
