@@ -43,7 +43,7 @@ def validate_configuration(review: Review, values: Values, tool: Tool | None) ->
         if outcome.skipped:
             review.unvalidated.append(f"{name}: {outcome.skipped}")
         elif outcome.conflicts:
-            _add_conflicts(review, values, tool, outcome.conflicts)
+            _add_conflicts(review, name, outcome.conflicts)
         elif not outcome.errors:
             review.validated.append(f"`{outcome.command}` accepts {name}")
             return replace(values, root=outcome.root) if outcome.root else None
@@ -52,21 +52,18 @@ def validate_configuration(review: Review, values: Values, tool: Tool | None) ->
     return None
 
 
-def _validates_with(review: Review, values: Values, tool: Tool, provider: str, version: str) -> bool:
-    settings = replace(values.settings, provider_version={**values.settings.provider_version, provider: version})
-    outcome = validate(values.example, settings, tool, lambda line: review.progress(f"{line} and {provider} {version}"))
+def _validates_with(review: Review, values: Values, tool: Tool, version: str) -> bool:
+    settings = replace(values.settings, provider_version={**values.settings.provider_version, "aws": version})
+    outcome = validate(values.example, settings, tool, lambda line: review.progress(f"{line} and aws {version}"))
     return not (outcome.errors or outcome.skipped)
 
 
-def _add_conflicts(review: Review, values: Values, tool: Tool, conflicts: Sequence[Conflict]) -> None:
-    name = review.name(values.example.folder)
+def _add_conflicts(review: Review, name: str, conflicts: Sequence[Conflict]) -> None:
     for one in conflicts:
         remedies = [Remedy("pin each module to a version that fits the others")]
         if one.of_modules:
             action = "or let the night's copy follow the modules; {}"
-            remedy = review.known(_VERSION, f"{one.name}={one.of_modules}", since=_VALIDATES, action=action)
-            is_enough = _validates_with(review, values, tool, one.name, one.of_modules)
-            remedies.append(remedy if is_enough else replace(remedy, answer=None))
+            remedies.append(review.setting(_VERSION, f"{one.name}={one.of_modules}", action=action))
         review.add("provider-conflict", f"in {name}, {one}", *remedies)
 
 
@@ -79,7 +76,7 @@ def _add_errors(review: Review, values: Values, tool: Tool, outcome: Validation)
         return
     remedies = [Remedy("correct the configuration; these errors may hide others")]
     if outcome.hint and "aws" not in values.settings.provider_version:
-        if version := next((one for one in _OLDER if _validates_with(review, values, tool, "aws", one)), None):
+        if version := next((one for one in _OLDER if _validates_with(review, values, tool, one)), None):
             action = "or choose the older provider with which it validates; {}"
             remedies.append(review.known(_VERSION, f"aws={version}", since=_VALIDATES, action=action))
         else:
