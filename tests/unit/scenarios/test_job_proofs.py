@@ -54,7 +54,7 @@ def starting(name: str = "web", *, rises: bool = False) -> Any:
 def test_the_wait_ends_with_the_last_proof_and_goes_on_if_its_end_has_moved() -> None:
     later = Deadline.after(1e6)
     assert prover(starting(rises=True))._probe(later) == Ok(True)
-    assert prover(starting())._probe(later) == Pending("")
+    assert prover(starting())._probe(later) == Pending("1 of 1 are not judged yet")
     assert prover(starting())._probe(PAST) == Ok(False)
 
 
