@@ -52,8 +52,9 @@ def _noticed(cluster: Cluster) -> Ok[None] | Pending:
         nodes = HostIndex.of(cluster).current(cluster.nomad.nodes(stale=True))
     except AgentApiError:  # the checks say why the servers do not answer
         return Ok(None)
-    ready = sorted(one for one in gone & nodes.keys() if nodes[one]["Status"] == "ready")
-    return Pending(f"it still lists {', '.join(ready)} as ready") if ready else Ok(None)
+    if ready := sorted(one for one in gone & nodes.keys() if nodes[one]["Status"] == "ready"):
+        return Pending(f"it still lists {', '.join(ready)} as ready")
+    return Ok(None)
 
 
 def server_checks(cluster: Cluster) -> tuple[Check[Any], ...]:
