@@ -264,8 +264,13 @@ ACLS = {"main": HOSTS + 'locals { a = file("server.hcl") }', "server.hcl": "acl 
 READS = '{{ with nomadVar "nomad/jobs/web" }}{{ .user }}{{ end }}'
 NEEDS = {
     "variables": (job(variable() + 'variable "api_token" {}\n'), "job-variables", "web.nomad.hcl: v, api_token"),
-    "data": (job(data=READS), "job-data", "the variable nomad/jobs/web (./jobs/web.nomad.hcl)"),
-    "ACLs": (ACLS, "acls", "./server.hcl enables Nomad's ACLs"),
+    # A first `init` would apply these two itself.
+    "data": (
+        job(data=READS) | {"pytest.ini": INI + "nomad_jobs = ./jobs\n"},
+        "job-data",
+        "the variable nomad/jobs/web (./jobs/web.nomad.hcl)",
+    ),
+    "ACLs": (ACLS | {"pytest.ini": INI}, "acls", "./server.hcl enables Nomad's ACLs"),
 }
 MET = {
     "default": job(variable("default = 1")),
