@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -85,6 +86,20 @@ def earlier_names(config: pytest.Config, cluster: Cluster) -> Mapping[str, Seque
             identities = identities_of(cluster, earlier)
             known[cluster.run_id] = {name: one.earlier_names for name, one in identities.items()}
     return known.get(cluster.run_id, {})
+
+
+def peers_of_new_groups(config: pytest.Config, cluster: Cluster) -> dict[str, list[str]]:
+    """Return, for each group of a cluster that the baseline lacks, the baseline's groups with the same roles."""
+    earlier = baseline_of(config)
+    if earlier is None:
+        return {}
+    names, roles = earlier_names(config, cluster), asdict(cluster.roles)
+    peers = {}
+    for group in {group for groups in roles.values() for group in groups}:
+        if earlier.groups.keys().isdisjoint([group, *names.get(group, ())]):
+            own = {role for role in roles if group in roles[role]}
+            peers[group] = [name for name, one in earlier.groups.items() if set(one.roles) == own]
+    return peers
 
 
 def new_baseline_of(config: pytest.Config) -> Path | None:

@@ -12,7 +12,13 @@ from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.errors import causes_of, headline
 from nomad_testkit.events import CheckEvent, Event, JobEvent
 from nomad_testkit.plugin import topologies
-from nomad_testkit.plugin.baseline_hooks import acceptances_of, baseline_of, earlier_names, suite_losses
+from nomad_testkit.plugin.baseline_hooks import (
+    acceptances_of,
+    baseline_of,
+    earlier_names,
+    peers_of_new_groups,
+    suite_losses,
+)
 from nomad_testkit.plugin.evidence_hooks import cluster_of
 from nomad_testkit.plugin.failures import shared_failure
 from nomad_testkit.plugin.night_request import request_of
@@ -127,7 +133,7 @@ def _located(item: pytest.Item, result: Result) -> Result:
         places[host.name] = places.setdefault(group, group)
     names = {host.instance_id: host.name for host in cluster.hosts}
     by_name = replace(result, hosts=tuple(names.get(host, host) for host in result.hosts))
-    return replace(located(by_name, places), hosts=result.hosts)
+    return replace(located(by_name, places, peers_of_new_groups(item.config, cluster)), hosts=result.hosts)
 
 
 def _expect_if_accepted(report: pytest.TestReport, failures: Sequence[Result], acceptances: Sequence[Accepted]) -> None:

@@ -107,18 +107,24 @@ class Matcher:
         return [one for found in self._matches(result) for some in found for one in some]
 
     def _matches(self, result: Result) -> Iterator[list[list[Accepted]]]:
-        """Yield the acceptances of each item, and then those of each sentence of release 0.7."""
+        """Yield the acceptances of each item, the base's for a new group, and those of each sentence of release 0.7."""
         if result.is_fatal:
             return
         yield [
             self._covering(result, Item(value)) or self._covering(result, Item(without_check_output(value)))
             for value in result.values
         ]
+        yield [self._inherited(result, Item(value)) for value in result.values_on_base]
         if not result.needs_items:
             yield [
                 self._with_value(result, sentence) or self._with_value(result, without_check_output(sentence))
                 for sentence in result.sentences
             ]
+
+    def _inherited(self, result: Result, item: Item) -> list[Accepted]:
+        """A new group is not to blame for what all its peers in the base have. A file's entry covers no other group."""
+        found = self._covering(result, item)
+        return found if all(one.is_inherited for one in found) else []
 
     def _with_value(self, result: Result, sentence: str) -> list[Accepted]:
         return self._by_value.get((result.id, reworded(sentence)), [])

@@ -83,6 +83,8 @@ class Result:
     """The ids of the losses below which it is shown. Unlike with `follows`, it still fails once they are accepted."""
     about: tuple[Mapping[str, Any], ...] = ()
     """For a finding, the fields of each `Subject`."""
+    values_on_base: tuple[str, ...] = ()
+    """If it was seen on a new group: its values, with each of the baseline's groups of the same roles in that place."""
 
     @property
     def masked_values(self) -> tuple[str, ...]:
@@ -139,11 +141,13 @@ def _as_one(alike: Sequence[Result]) -> Result:
     worst = sorted((one for one in alike if one.outcome == outcome), key=lambda one: one.is_loss)
     first = worst[0]
     texts = _each_once((one.cause, one.details) for one in worst)
+    on_base = [one.values_on_base or one.values for one in worst]
     return replace(
         first,
         details="\n".join(filter(None, texts[1:])),
         values=_each_once(one.values for one in worst),
         sentences=_each_once(one.masked_values for one in worst) if any(one.sentences for one in worst) else (),
+        values_on_base=_each_once(on_base) if any(one.values_on_base for one in worst) else (),
         needs_items=any(one.needs_items for one in worst),
         hosts=_each_once(one.hosts for one in worst),
         tests=_each_once(one.tests for one in worst),

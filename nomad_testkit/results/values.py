@@ -70,15 +70,17 @@ def roles_or_name(place: str) -> str:
     return place.rpartition("/")[2]
 
 
-def located(result: Result, places: Mapping[str, str]) -> Result:
+def located(result: Result, places: Mapping[str, str], peers: Mapping[str, Sequence[str]] | None = None) -> Result:
     """Add the places of its hosts to a result's values, so that an acceptance covers no other group, nor more hosts.
 
-    `places` has that of each group, and of each host by its name.
+    `places` has that of each group, and of each host by its name. `peers` has, for each group that the baseline lacks,
+    the baseline's groups with the same roles.
     """
     found = sorted({places[host] for host in result.hosts if host in places})
     if not found:
         return result
-    values, sentences = [], []
+    older = {places[group]: [_GENERATED.sub("#", one) for one in some] for group, some in (peers or {}).items()}
+    values, sentences, on_base = [], [], []
     for place in found:
         hosts = {name for name in places if places[name] == place and _is_host(name, place)}
         failed = hosts.intersection(result.hosts)
@@ -87,7 +89,9 @@ def located(result: Result, places: Mapping[str, str]) -> Result:
             share = "some of "
         values += [f"on {share}{place}: {value}" for value in result.values]
         sentences += [f"on {roles_or_name(place)}: {value}" for value in result.masked_values]
-    return replace(result, values=tuple(values), sentences=tuple(sentences))
+        on_base += [f"on {share}{one}: {value}" for one in older.get(place) or [place] for value in result.values]
+    values_on_base = () if on_base == values else tuple(on_base)
+    return replace(result, values=tuple(values), sentences=tuple(sentences), values_on_base=values_on_base)
 
 
 def _is_host(name: str, place: str) -> bool:

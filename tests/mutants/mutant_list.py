@@ -425,6 +425,14 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
         ("Matcher._matches", "if result.is_fatal:", "if False:"),
         ("Accepted.is_expired", "< today", "<= today"),
     ],
+    ("results/acceptances.py", "new_groups"): [
+        ("Matcher._matches", "for value in result.values_on_base", "for value in ()"),
+        ("Matcher._inherited", "one.is_inherited", "True"),
+    ],
+    ("plugin/baseline_hooks.py", "new_groups"): [
+        ("peers_of_new_groups", "[group, *names.get(group, ())]", "[group]"),
+        ("peers_of_new_groups", "set(one.roles) == own", "one.roles"),
+    ],
     ("baseline/comparison.py", "baseline_comparison"): [("_of_group", "differences += of_some", "pass")],
     ("baseline/renaming.py", "baseline_comparison"): [
         ("renamed_units", "new.definitions[other] == definition", "True")
