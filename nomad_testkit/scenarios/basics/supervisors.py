@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, replace
 
+from nomad_testkit import substitutions
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.probe_tasks import STARTS
 from nomad_testkit.cluster.agent_logs import last_errors
@@ -23,6 +24,7 @@ from nomad_testkit.scenarios.basics import remedies
 from nomad_testkit.scenarios.basics.attempts import Stopped, until
 from nomad_testkit.wait import Broken, Ok, Pending
 
+_JOINED = "a restarted Nomad server knew no peer, so the test had one join it; by itself that may take minutes"
 _STARVED_SECONDS = 3.0
 
 
@@ -249,6 +251,7 @@ def resume_gossip(server: Host, peers: Sequence[Host]) -> None:
             for member in peer.nomad.members():
                 if member["Name"] == own[0]["Name"] and member["Status"] == "alive":
                     peer.nomad.put(f"/v1/agent/join?address={member['Addr']}:{member['Port']}", None)
+                    substitutions.record([_JOINED])
 
 
 def program_in(output: str) -> str:

@@ -7,6 +7,7 @@ import pytest
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.scenarios.basics.supervisors import resume_gossip
+from nomad_testkit.substitutions import collected
 
 
 def server(calls, **statuses):
@@ -35,5 +36,6 @@ def server(calls, **statuses):
 def test_only_a_peer_that_lists_it_as_alive_joins_it(own, of_peer, expected):
     calls: list[str] = []
     restarted = server(calls, **own)
-    resume_gossip(restarted, [restarted, server(calls, **of_peer)])
-    assert calls == expected
+    with collected() as substitutions:
+        resume_gossip(restarted, [restarted, server(calls, **of_peer)])
+    assert (calls, len(substitutions)) == (expected, len(expected))
