@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
+from nomad_testkit.examples.folders import FILE
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.jobs.declaring import misfit_of, why_impossible
 from nomad_testkit.jobs.files import Json
@@ -21,7 +22,7 @@ _PREAMBLE = re.compile(r"Error getting job struct:\s+Error parsing job file from
 
 def check_declared_cluster(review: Review, settings: Settings) -> None:
     """List each job that fits no client, with the lines that would declare one, or with why none can."""
-    if not (settings.example and settings.jobs and Path(settings.example, "example.toml").is_file()):
+    if not (settings.example and settings.jobs and Path(settings.example, FILE).is_file()):
         return
     example = chosen_example(settings, "")
     if example.declared is None:

@@ -130,9 +130,11 @@ def _add_data(review: Review, absent: dict[Datum, list[Path]], settings: Setting
     absent = {one: jobs for one, jobs in absent.items() if one.path not in script + fixtures}
     described = {datum: f"{datum} ({', '.join(map(review.path, jobs))})" for datum, jobs in absent.items()}
     may_compute_paths = bool(script) or "nomad_vault" in fixtures
-    if likely := [described[one] for one in absent if may_compute_paths or one.path in seeding]:
-        review.note(f"unless your scripts provide these, a night skips the jobs that read them: {'; '.join(likely)}")
-    absent = {one: jobs for one, jobs in absent.items() if described[one] not in likely}
+    likely = [one for one in absent if may_compute_paths or _has_path(seeding, one.path)]
+    if likely:
+        names = "; ".join(described[one] for one in likely)
+        review.note(f"unless your scripts provide these, a night skips the jobs that read them: {names}")
+    absent = {one: jobs for one, jobs in absent.items() if one not in likely}
     if not absent:
         return
     listed = [described[one] for one in absent]
@@ -146,6 +148,11 @@ def _add_data(review: Review, absent: dict[Datum, list[Path]], settings: Setting
         remedies.append(Remedy("or write secrets for tests in the fixture nomad_vault", lines))
     what = "a new cluster is empty, and a night skips the jobs whose templates read these:"
     review.add("job-data", what + "".join(f"\n- {line}" for line in listed), *remedies)
+
+
+def _has_path(text: str, path: str) -> bool:
+    """A path may follow that of an API, but is no part of a longer name."""
+    return bool(re.search(rf"(?<![\w.-]){re.escape(path)}(?![\w.-])", text))
 
 
 def _enables_acls(file: Path, text: str) -> bool:

@@ -443,9 +443,18 @@ def test_no_answer_changes_a_file_of_the_team() -> None:
     assert (kinds(answer), Path("nightly-setup/main.tf").read_text()) == (["lookups"], "# ours")
 
 
-def test_a_key_that_user_data_writes_needs_no_placeholder() -> None:
-    answer = init({"main.tf": BOOTS, "boot.sh": "consul kv put shop/currency EUR", "a.nomad": READS_KEY})
-    assert (answer["obstacles"], "placeholders" in Path("pytest.ini").read_text()) == ([], False)
+@pytest.mark.parametrize(
+    ("command", "is_written"),
+    [
+        ("consul kv put shop/currency EUR", True),
+        ("curl -X PUT -d EUR localhost:8500/v1/kv/shop/currency", True),
+        ("consul kv put shop/currency-symbol E", False),
+        ("consul kv put workshop/currency EUR", False),
+    ],
+)
+def test_a_key_that_user_data_writes_needs_no_placeholder(command: str, is_written: bool) -> None:
+    answer = init({"main.tf": BOOTS, "boot.sh": command, "a.nomad": READS_KEY})
+    assert (answer["obstacles"], "placeholders" in Path("pytest.ini").read_text()) == ([], not is_written)
 
 
 @pytest.mark.parametrize(
