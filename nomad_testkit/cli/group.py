@@ -107,6 +107,7 @@ def main() -> None:
     \b
     nomad-testkit init       write the settings and a CI workflow for this repository
     nomad-testkit nightly    build the AMI, test its cluster, and rehearse the rollout
+    pytest -m colocated      test a bundled cluster; the package is also a pytest plugin
     """
 
 
