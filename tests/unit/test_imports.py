@@ -151,6 +151,12 @@ def objection(part: str, imported: str) -> str:
     return "" if LEVEL[target] < LEVEL[part] else f"{target} stands above {part} or to its right"
 
 
+def test_the_table_for_contributors_has_the_order_of_the_layers() -> None:
+    section = (PACKAGE.parent / "CONTRIBUTING.md").read_text().partition("## Where things are\n")[2].partition("## ")[0]
+    first_cells = [line.split("|")[1] for line in section.splitlines() if line.startswith("| `")]
+    assert [name.strip("` /") for cell in first_cells for name in cell.split(",")] == list(LEVEL)[:-1]
+
+
 def test_every_module_has_a_layer() -> None:
     assert {part_of(dotted(path)) for path in modules()} == {*LEVEL, ""}
 
