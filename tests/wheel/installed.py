@@ -208,7 +208,7 @@ def test_the_list_of_what_it_brings_along_is_whole(venv: Path, tmp_path: Path) -
     root = sbom["metadata"]["component"]
     assert (root["name"], root["version"]) == (project["name"], project["version"])
     found = {one["name"].lower(): one["version"] for one in sbom["components"]}
-    assert found["moto"] == "5.2.5"
+    assert found["moto"] == "5.2.7"
     wanted = {re.split(r"[\[<>=~]", one)[0].lower() for one in project["dependencies"]}
     assert wanted - set(found) == set()
 

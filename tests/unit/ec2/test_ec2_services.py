@@ -21,6 +21,7 @@ from botocore.config import Config
 from botocore.model import ServiceModel
 from botocore.serialize import create_serializer
 from moto.backends import get_backend
+from moto.events import notifications
 
 from nomad_testkit.ec2.api import later_services
 from nomad_testkit.ec2.aws_services import SERVICES
@@ -84,19 +85,23 @@ with cloud_lab() as lab:
     assert not {f"moto.{name}.models" for name in ("secretsmanager", "sqs", "dynamodb", "ssm", "ecr")} & {*modules}
 
 
-def test_deliveries_reach_queues_but_no_server_and_run_no_function(lab: Lab) -> None:
-    sns, sqs, functions = lab.client("sns"), lab.client("sqs"), lab.client("lambda")
+def create_function(lab: Lab) -> Any:
     trust = {"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "lambda.amazonaws.com"}}
     role = lab.iam.create_role(RoleName="function", AssumeRolePolicyDocument=json.dumps({"Statement": [trust]}))
     with zipfile.ZipFile(code := io.BytesIO(), "w") as archive:
         archive.writestr("drain.py", "def run(event, context): pass")
-    function = functions.create_function(
+    return lab.client("lambda").create_function(
         FunctionName="drain",
         Runtime="python3.12",
         Handler="drain.run",
         Role=role["Role"]["Arn"],
         Code={"ZipFile": code.getvalue()},
     )["FunctionArn"]
+
+
+def test_deliveries_reach_queues_but_no_server_and_run_no_function(lab: Lab) -> None:
+    sns, sqs, functions = lab.client("sns"), lab.client("sqs"), lab.client("lambda")
+    function = create_function(lab)
     topic, queue = sns.create_topic(Name="topic")["TopicArn"], sqs.create_queue(QueueName="queue")["QueueUrl"]
     with socket.create_server(("127.0.0.1", 0)) as server:
         url = f"http://127.0.0.1:{server.getsockname()[1]}/"
@@ -113,6 +118,21 @@ def test_deliveries_reach_queues_but_no_server_and_run_no_function(lab: Lab) -> 
             server.accept()
     assert json.loads(sqs.receive_message(QueueUrl=queue)["Messages"][0]["Body"])["Message"] == "hello"
     assert "does not run them" in refused("NotImplemented", functions.invoke, FunctionName="drain")
+
+
+def test_an_instances_change_of_state_runs_no_function(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    events, function = lab.client("events"), create_function(lab)
+    pattern = {"source": ["aws.ec2"], "detail": {"state": ["running", "stopped", "terminated"]}}
+    events.put_rule(Name="changes", EventPattern=json.dumps(pattern))
+    events.put_targets(Rule="changes", Targets=[{"Id": "drain", "Arn": function}])
+    monkeypatch.setattr(notifications, "_invoke_lambda", delivery := Mock(wraps=notifications._invoke_lambda))
+    monkeypatch.setattr("moto.awslambda.models.LambdaFunction.invoke", execution := Mock())
+    lab.halted(instance_id := lab.running())
+    lab.ended(instance_id)
+    delivery.assert_not_called()  # our backend changes the states by itself
+    notifications.send_notification("aws.ec2", "terminated", lab.ec2.meta.region_name, [], {})
+    delivery.assert_called_once()
+    execution.assert_not_called()
 
 
 def test_moto_has_no_unknown_way_out_of_the_process() -> None:
