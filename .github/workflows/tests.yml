@@ -24,6 +24,9 @@ jobs:
         with:
           fetch-depth: 0  # the last release is installed from its commit
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - name: Run the tests
         # In a delegated cgroup: the first tier's new Debian has no systemd that could give the hosts one.
         run: sudo systemd-run --quiet --scope --property=Delegate=yes env "PATH=$PATH" .ci/run

@@ -28,7 +28,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11"
+          python-version: "3.15"
           cache: pip
       - run: pip install --requirement requirements.txt
       # What should be there: the runner is new every night, and would otherwise take what it finds for the whole cluster.

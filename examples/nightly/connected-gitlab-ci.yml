@@ -7,7 +7,7 @@ nomad-staging:
   needs: []
   inherit:
     default: [tags]
-  image: python:3.11
+  image: python:3.15
   rules:
     - if: $CI_PIPELINE_SOURCE == "schedule"
   timeout: 20 minutes

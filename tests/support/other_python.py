@@ -1,4 +1,4 @@
-"""Run a command with another Python, this checkout and its `unit` group: ``python other_python.py 3.14 pytest …``.
+"""Run a command with another Python, this checkout and its `unit` group: ``python other_python.py 3.15 pytest …``.
 
 That Python comes from conda-forge, which more machines reach than the site that uv downloads one from.
 With ``--lowest`` first, the package gets the oldest dependencies that it allows, instead of the locked ones.
