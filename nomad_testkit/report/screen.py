@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from os.path import commonprefix
 
 from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.report.causes import quoted_briefly, shortened
@@ -103,8 +102,12 @@ def _where_it_differs(line: str, diff: Sequence[str]) -> str:
 
 
 def _shared_ends(text: str, other: str) -> tuple[int, int]:
-    start, end = commonprefix([text, other]), commonprefix([text[::-1], other[::-1]])  # noqa: RUF071 - they are no paths
-    return len(start), len(end)
+    return _shared_start(text, other), _shared_start(text[::-1], other[::-1])
+
+
+def _shared_start(text: str, other: str) -> int:
+    differing = (index for index, (one, another) in enumerate(zip(text, other, strict=False)) if one != another)
+    return next(differing, min(len(text), len(other)))
 
 
 def failure_lines(failures: Sequence[Objection]) -> list[str]:
