@@ -16,7 +16,7 @@ def refused(nomad_cluster):
 
 def test_file(nomad_cluster, monkeypatch):
     from nomad_testkit.cluster.cluster import Cluster
-    monkeypatch.setattr(Cluster, "_leading", lambda *_: type("Server", (), dict(nomad=None)))
+    monkeypatch.setattr(Cluster, "_leading", lambda *_: type("Server", (), dict(nomad=type("Client", (), dict(sharing=None)))))
     refused(nomad_cluster)
 
 def test_class(nomad_cluster):
