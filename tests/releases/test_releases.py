@@ -20,7 +20,7 @@ from contextlib import closing
 from functools import cache
 from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import Any, Union, get_origin
 from unittest.mock import Mock
 
 import click
@@ -80,6 +80,8 @@ def lacking(line: str) -> str | None:
         found = resolved(path)
     except (AttributeError, ImportError) as error:
         return str(error)
+    if get_origin(found) is Union:  # up to Python 3.13 it seemed callable, though a call failed
+        return None
     return unfit(arguments.removesuffix(")"), found) if "(" in line else None
 
 

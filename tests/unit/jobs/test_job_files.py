@@ -46,8 +46,9 @@ def test_a_file_in_another_encoding_is_told(tmp_path: Path, data: bytes, reasons
     ("text", "reason"),
     [
         ('job "x" {}' + " " * (4 << 20), "the given HCL has 4 MiB; expected a job of at most 4 MiB"),
-        ('{"Job": ' + "[" * 5000 + "]" * 5000 + "}", "nested too deeply"),
+        ('{"Job": ' + "[" * 500_000 + "]" * 500_000 + "}", "nested too deeply"),
     ],
+    ids=["large", "deep"],
 )
 def test_a_job_that_no_server_would_take_is_refused_at_once(text: str, reason: str) -> None:
     with pytest.raises(UsageError, match=reason):
