@@ -16,7 +16,8 @@ def refused(nomad_cluster):
 
 def test_file(nomad_cluster, monkeypatch):
     from nomad_testkit.cluster.cluster import Cluster
-    monkeypatch.setattr(Cluster, "_leading", lambda *_: type("Server", (), dict(nomad=type("Client", (), dict(sharing=None)))))
+    client = type("Client", (), dict(sharing=None))
+    monkeypatch.setattr(Cluster, "_leading", lambda *_: type("Server", (), dict(nomad=client)))
     refused(nomad_cluster)
 
 def test_class(nomad_cluster):
