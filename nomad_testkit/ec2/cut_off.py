@@ -19,6 +19,7 @@ from nomad_testkit.ec2.indices import STATE, claimed, index_of, lock_indices
 from nomad_testkit.ec2.machines.syscalls import closing_fd, pidfd_open
 from nomad_testkit.ec2.warden import remove_dead
 from nomad_testkit.errors import Ec2Error
+from nomad_testkit.files.existence import exists
 
 PROC = Path("/proc")
 _WARDEN = "nomad_testkit.ec2.warden"
@@ -51,7 +52,7 @@ def is_cut_off(target: Mapping[str, Any]) -> bool:
     pid = target["warden_pid"]
     folder = PROC / str(pid) / "root" / str(target["state_dir"]).lstrip("/")
     try:
-        return not (folder / SOCKET).exists() or description_of(folder).get("warden_pid") != pid
+        return not exists(folder / SOCKET) or description_of(folder).get("warden_pid") != pid
     except PermissionError:  # only root sees it
         return False
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.files.existence import exists
 from nomad_testkit.settings.durations import FORMS, parse_duration
 
 _TRUE, _FALSE = ("1", "true", "yes", "on"), ("0", "false", "no", "off")
@@ -105,15 +106,6 @@ def list_of(pattern: str, expected: str) -> Parse:
     """Return a parser of names with commas between them, each of which a pattern matches."""
     name = matching(pattern, expected)
     return lambda text: tuple(name(part.strip()) for part in text.split(","))
-
-
-def exists(path: Path) -> bool:
-    """Return whether a file exists. Raise OSError if that cannot be told, as Path.exists did before Python 3.14."""
-    try:
-        path.stat()
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-    return True
 
 
 def folder(text: str) -> Path:

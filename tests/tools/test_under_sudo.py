@@ -94,4 +94,11 @@ def test_no_command_ends_in_a_traceback_over_roots_files(repository: Path) -> No
     outcomes = json.loads(subprocess.check_output(command))
     assert every_command.crashes(outcomes) == {}
     assert NEEDS_ROOT in outcomes["ami list"][1]
+    assert NEEDS_ROOT in outcomes["report"][1]
     assert "- root: " in outcomes["up"][1]
+
+
+def test_a_cloud_that_the_user_cannot_see_is_not_cut_off(repository: Path) -> None:
+    target = {"warden_pid": os.getpid(), "state_dir": str(repository)}
+    program = f"from nomad_testkit.ec2.cut_off import is_cut_off; print(is_cut_off({target}))"
+    assert subprocess.check_output(other_user.command(USER, "-c", program), text=True) == "False\n"

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import HistoryError
+from nomad_testkit.files.existence import exists
 from nomad_testkit.files.formats import this_release, too_new
 from nomad_testkit.files.private import owner_only
 from nomad_testkit.report.model import RunReport, healing_times
@@ -136,7 +137,7 @@ class RunHistory:
 
     def last(self, count: int | None = None, *, example: str | None = None) -> list[RunFigures]:
         """Return the last runs, of all examples or of one, the oldest first. Raise HistoryError if that fails."""
-        if not self.path.exists():
+        if not exists(self.path):
             return []
         with self._open() as connection:
             rows = connection.execute(

@@ -22,6 +22,7 @@ from nomad_testkit.ec2 import image_updates
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.ec2.machines.unpack_root import unpack_root
 from nomad_testkit.errors import ImageError, TestkitError, UsageError, errors_as, os_errors_as
+from nomad_testkit.files.existence import exists
 from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.private import replace_private
@@ -127,7 +128,8 @@ def store_name() -> str:
 def imported_images() -> list[ImportedImage]:
     """List the stored images, sorted by id; warn of those that cannot be read, and leave them out."""
     images = []
-    for folder in sorted(images_path().glob("ami-*")):
+    folders = sorted(images_path().glob("ami-*")) if exists(images_path()) else []  # glob hides a denied access
+    for folder in folders:
         if (folder / _DELETED).exists():
             continue
         try:
