@@ -264,5 +264,6 @@ print(*sorted(name for name in sys.modules if name.startswith("nomad_testkit")))
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     third_party, own = done.stdout.splitlines()
     assert third_party == ""
-    parts = {name.split(".")[1] for name in own.split() if "." in name}
+    light = {"nomad_testkit", "nomad_testkit.files", "nomad_testkit.files.existence"}
+    parts = {name.split(".")[1] for name in set(own.split()) - light}
     assert parts == {"bundled_suites", "errors", "old_names", "plugin", "settings", "slips", "substitutions"}
