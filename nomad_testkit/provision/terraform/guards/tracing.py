@@ -269,8 +269,11 @@ class _Scope(Evaluator):
             value, is_given = self.tracer.variables[name], True
         else:
             value, is_given = self.caller.value(self.module.call.get(name)), name in self.module.call
-        if not is_given or (value is None and declared.body.get("nullable") is False):
+        default_replaces_null = declared.body.get("nullable") is False
+        if not is_given or (value is None and default_replaces_null):
             value = declared.default
+        elif default_replaces_null and isinstance(value, OneOf) and None in sources(value):
+            value = OneOf((value, declared.default))
         return _in_type(value, declared.type)
 
     def _modules(self, block: Block) -> Any:
