@@ -28,11 +28,15 @@ def tier_of(item: pytest.Item) -> str:
     """
     marks = {mark.name for mark in item.iter_markers()}
     topology = item.callspec.params.get("nomad_topology") if hasattr(item, "callspec") else None
-    if "extensive" in marks or ("faults" in marks and topology == "separate"):
-        return "extensive"
     if {HERE / "unit", HERE / "releases"} & set(item.path.parents):
+        if "extensive" in marks:
+            raise pytest.UsageError(
+                f"{item.nodeid} is marked extensive, but CI runs every test that needs no host; mark it integration"
+            )
         runs_sessions = {"pytester", "nights"} & set(getattr(item, "fixturenames", ()))
         return "integration" if runs_sessions or "integration" in marks else "quick"
+    if "extensive" in marks or ("faults" in marks and topology == "separate"):
+        return "extensive"
     if "quick" in marks:
         return "quick"
     main = item.config.getoption("main", None) or [""]
@@ -56,8 +60,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             raise pytest.UsageError(f"no test has {part} in its id; correct `main` in tests/suites.toml")
     ours = {item.function for item in items if HERE in item.path.parents and isinstance(item, pytest.Function)}
     unwanted = {item for item in items if HERE not in item.path.parents and getattr(item, "function", None) in ours}
+    tiers = {item: tier_of(item) for item in items}  # also without --tier, since it refuses a wrong marker
     if (tier := config.getoption("tier", "all")) != "all":
-        unwanted |= {item for item in items if tier_of(item) != tier}
+        unwanted |= {item for item in items if tiers[item] != tier}
     items[:] = [item for item in items if item not in unwanted]
     config.hook.pytest_deselected(items=list(unwanted))
     for item in items:

@@ -61,7 +61,7 @@ def test_old_ids_deselect_successors(project: pytest.Pytester) -> None:
     assert [test for test in tests if test.startswith(NEW)] == [f"{NEW}[colocated]", f"{NEW}[encrypted]"]
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize("workers", ["0", "1"])
 def test_a_moved_test_is_skipped_with_its_new_place(project: pytest.Pytester, workers: str) -> None:
     result = run(project, "-rs", "-n", workers, "-m", "faults", "--pyargs", f"{FAULTS}::{MOVED}[colocated]")

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[2]
 def selected_in_ci(tests: Collection[str]) -> set[str]:
     """Return those of some tests that CI runs; their ids have no parameters."""
     files = {test.partition("::")[0] for test in tests}
-    in_ci = _collected("-m", "not extensive", *(file for file in files if file.startswith("tests/unit/")))
+    in_ci = _collected(*(file for file in files if file.startswith("tests/unit/")))
     for suite in SUITES.values():
         if "integration" in suite.tiers and suite.name != "sessions" and any(map(suite.has, files)):
             in_ci |= _collected(*shlex.split(suite.command)[1:], *suite.options("integration"))

@@ -9,7 +9,7 @@ from pathlib import Path
 import passed_tests
 import pytest
 
-pytestmark = pytest.mark.extensive
+pytestmark = pytest.mark.integration
 
 Run = Callable[..., tuple[str, bool]]
 TESTS = """

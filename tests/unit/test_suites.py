@@ -2,10 +2,13 @@
 
 import configparser
 import re
+import runpy
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import suites
@@ -81,9 +84,19 @@ def test_suites_share_only_a_doctor_that_passed(tmp_path: Path, status: int, doc
 
 
 @pytest.mark.parametrize(("options", "topology"), [((), "colocated"), (("-m", "separate"), "separate")])
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_pytest_in_a_checkout_selects_only_the_bundled_suite(options: tuple[str, ...], topology: str) -> None:
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--collect-only", "-q", *options]
     tests = [line for line in subprocess.check_output(command, cwd=ROOT, text=True).splitlines() if "::" in line]
     assert {Path(test).parts[:2] for test in tests} == {("nomad_testkit", "suite")}
     assert set(re.findall(r"\[(colocated|separate|encrypted)", str(tests))) == {topology}
+
+
+@pytest.mark.parametrize("folder", ["unit", "releases"])
+def test_a_test_without_hosts_cannot_leave_ci(folder: str) -> None:
+    marks = [SimpleNamespace(name="extensive")]
+    item = Mock(path=ROOT / "tests" / folder / "test_slow.py", nodeid="test_it", iter_markers=lambda: marks)
+    item.callspec.params, item.fixturenames = {}, ()
+    tier_of = runpy.run_path(str(ROOT / "tests/conftest.py"))["tier_of"]
+    with pytest.raises(pytest.UsageError, match=r"test_it is marked extensive, .* mark it integration"):
+        tier_of(item)

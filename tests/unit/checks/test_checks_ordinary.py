@@ -198,7 +198,6 @@ def work_of(command: str, monkeypatch: pytest.MonkeyPatch) -> int:
     return next(calls)
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("command", ["check --within 0", "status"])
 def test_each_further_client_costs_the_same(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(state_of.__kwdefaults__ or {}, "within", 600)  # counting calls makes them slow

@@ -107,7 +107,7 @@ def test_a_runner_without_state_misses_no_job(nights: Nights, has_tags: bool) ->
     assert [loss["key"] for loss in nights.lost()["losses"]] == ["api"]
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_a_machine_without_kvm_loses_nothing_and_forgets_nothing(
     nights: Nights, monkeypatch: pytest.MonkeyPatch
 ) -> None:

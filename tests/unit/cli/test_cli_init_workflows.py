@@ -46,7 +46,6 @@ def checkouts() -> list[dict[str, Any]]:
     return [step["with"] for job in jobs for step in job["steps"] if "fetch-depth" in step.get("with", ())]
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize(
     ("files", "stage"),
     [
@@ -186,7 +185,6 @@ def test_pushes_and_reviews_only_read_the_cache_that_the_default_branch_saves() 
     assert [cache.get("policy") for cache in caches] == [None, "push", "pull", "pull"]
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("directory", ["infra", "our infra/ä", "no", "review", "基础", "a'b\"c #d"])
 def test_a_project_in_a_subdirectory_gets_workflows_at_the_top_once(directory: str) -> None:
     save({f"{directory}/main.tf": HOSTS})

@@ -622,7 +622,7 @@ def test_a_fault_of_the_branch_replaces_the_last_verdict(nights, files, options)
     assert after["review/night.json"] == after["night.json"]
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "bad", [{"infra/dead": "", "infra/class": "big"}, {"infra/defect": "slow", "infra/class": "big"}]
 )
@@ -640,7 +640,7 @@ def test_reverting_what_made_the_nights_red_needs_no_acceptance(nights, bad):
     assert not review({"infra/boot.sh": "more than a revert"}, exits=1)["review"]["revert"]
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize(("is_fixed", "exits"), [(False, 0), (True, 1)])
 def test_a_revert_inherits_only_the_failures_of_its_own_base(nights, is_fixed, exits):
     nights.night(True)

@@ -282,7 +282,7 @@ def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytes
 PYTEST = [sys.executable, "-m", "pytest", "-p", "nomad_testkit.plugin", "-p", "no:cacheprovider"]
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize("capture", ["fd", "no"])
 def test_pytest_shows_it_live_and_captures_as_before(project: pytest.Pytester, capture: str) -> None:
     with terminal(columns=120) as screen:
@@ -298,7 +298,7 @@ def test_pytest_shows_it_live_and_captures_as_before(project: pytest.Pytester, c
     assert captured == (capture != "no")
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_ctrl_c_leaves_the_terminal_in_order(project: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FAIL_DEPLOYMENT", "1")
     with terminal(columns=120) as screen:

@@ -69,7 +69,6 @@ def test_every_service_answers_and_checks_signature_region_and_permission(lab: L
             assert "'eu-west-1'" in refused("SignatureDoesNotMatch", getattr(lab.client(name, "eu-west-1"), call))
 
 
-@pytest.mark.extensive
 def test_the_start_loads_no_later_service_and_parses_no_policy_of_aws() -> None:
     script = """
 import sys

@@ -234,7 +234,7 @@ def project(pytester: pytest.Pytester) -> pytest.Pytester:
     return pytester
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize("args", [(), ("-n", "1")])
 def test_a_fresh_seed_is_shown_and_its_command_replays_it(project: pytest.Pytester, args: tuple[str, ...]) -> None:
     result = project.runpytest_subprocess("test_some.py", *args, "--nomad-fault-time", "5", "-k", "1")

@@ -81,7 +81,7 @@ def test_a_trial_runs_one_test_on_a_mix_and_leaves_no_trace(
     assert capfd.readouterr().out == ""
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_a_trials_test_waits_no_longer_than_it_may() -> None:
     with Path("conftest.py").open("a") as file:
         file.write(MEASURES)

@@ -29,7 +29,7 @@ def test_ends_once_that_is_shown():
 OPTIONS = ["--nomad-tests=test_ours.py", "--nomad-planned=nomad_tests", "--nomad-report=report.html"]
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_a_failure_is_shown_at_once_and_the_log_has_the_rest(pytester):
     def terminal(line):
         lines.append(line.split(maxsplit=3)[2:])

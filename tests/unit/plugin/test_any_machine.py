@@ -33,7 +33,7 @@ def machine(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytes
     return pytester
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("environ", "args"),
     [
@@ -84,7 +84,7 @@ def test_an_error_that_cannot_be_shown_ends_only_its_own_test(machine: pytest.Py
     result.assert_outcomes(passed=1, failed=2)
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_workers_that_use_a_cluster_say_what_is_wrong(
     machine: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -101,7 +101,7 @@ def test_a_failed_deployment_keeps_its_cause(pytester: pytest.Pytester, monkeypa
     assert (failed[0].artifacts, excerpt(failed[0])) == ("/somewhere", "verdict: host i-1: unit consul failed")
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_the_evidence_folder_reaches_the_controller_and_a_quoted_one_does_not(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -137,7 +137,7 @@ def test_second(nomad_cluster):
 """
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_the_controller_tells_two_causes_of_one_check_apart(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

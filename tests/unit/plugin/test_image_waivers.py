@@ -69,7 +69,7 @@ def night(project: pytest.Pytester, waivers: tuple[str, ...] | None, **changes: 
     return run(project, *AMI, "--nomad-report=report.html")
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_printed_waivers_pass_and_are_shown(project: pytest.Pytester) -> None:
     (project.path / "node.json").write_text("{}")
     ini = project.makeini("[pytest]\nnomad_template = node.json\nnomad_audit_waivers =\n    ami-kernel: Old.")
@@ -103,7 +103,7 @@ def test_no_waiver_hides_an_image_that_does_not_boot(project: pytest.Pytester) -
     result.stdout.fnmatch_lines(["*no end of the boot*"])
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_expired_and_unused_waivers_are_reported(project: pytest.Pytester) -> None:
     result = night(project, (f"{PACKER_KEY} until 2020-01-01: Soon.", BOTH[1], "ami-slow-boot: It was."))
     result.assert_outcomes(passed=2, failed=1, warnings=2)

@@ -24,7 +24,7 @@ def test_long(monkeypatch):
 """
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("path", "options", "shown"),
     [

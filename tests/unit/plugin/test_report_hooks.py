@@ -17,7 +17,7 @@ from nomad_testkit.report.history.store import RunHistory
 if TYPE_CHECKING:
     from bs4 import BeautifulSoup
 
-pytestmark = pytest.mark.extensive
+pytestmark = pytest.mark.integration
 
 CONFTEST = """
 import os

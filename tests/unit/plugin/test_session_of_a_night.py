@@ -69,7 +69,7 @@ def test_a_cluster_that_does_not_start_is_one_failure(
     ]
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_the_rollout_has_a_worker_that_the_other_does_not_wait_for(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

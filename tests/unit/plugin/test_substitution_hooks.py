@@ -30,7 +30,7 @@ def test_plain():
 """
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize("workers", [(), ("-n", "2")])
 def test_every_output_has_each_substitution_once(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, workers: tuple[str, ...]

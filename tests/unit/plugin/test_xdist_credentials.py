@@ -107,7 +107,7 @@ def test_it(torn_down):
 
 
 @pytest.mark.parametrize("target", ["aws", "embedded"])
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_a_teardown_is_waited_for_after_an_interrupt(tmp_path: Path, target: str) -> None:
     (tmp_path / "conftest.py").write_text(
         "from xdist.workermanage import NodeManager\nNodeManager.EXIT_TIMEOUT = 0.1\n"
@@ -121,7 +121,7 @@ def test_a_teardown_is_waited_for_after_an_interrupt(tmp_path: Path, target: str
     assert (tmp_path / "torn-down").exists(), done.stdout
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 def test_a_worker_ends_its_teardown_after_the_controller_alone_was_interrupted(tmp_path: Path) -> None:
     """As in a night. execnet would end the worker 10 s after it has interrupted it."""
     inner = INTERRUPTED.replace("os.killpg(0,", "os.kill(os.getppid(),").replace("time.sleep(2)", "time.sleep(12)")

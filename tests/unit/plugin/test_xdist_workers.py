@@ -186,7 +186,6 @@ PLAYS = {
 }
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("name", PLAYS)
 def test_workers_share_one_thing(stage: Stage, name: str) -> None:
     steps, log = PLAYS[name]

@@ -59,7 +59,7 @@ from nomad_testkit.targets.aws.account import clients
 from nomad_testkit.targets.network import Network, Subnet
 from nomad_testkit.wait import Deadline
 
-pytestmark = pytest.mark.extensive
+pytestmark = pytest.mark.integration
 
 NOT_YET = ec2_error("InvalidInstanceID.NotFound", "The instance ID does not exist", 400)
 LIMIT = 600

@@ -149,7 +149,6 @@ STAYING: dict[str, Callable[[Leftovers], str]] = {
 }
 
 
-@pytest.mark.extensive
 @pytest.mark.parametrize("kind", STAYING)
 def test_what_is_not_deleted_is_listed_at_once(left: Leftovers, kind: str) -> None:
     named = STAYING[kind](left)

@@ -80,7 +80,7 @@ def test_a_profile_with_mfa_and_no_terminal_is_told_what_to_do() -> None:
     assert api.count("AssumeRole") == 0
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.usefixtures("with_mfa")
 def test_a_profile_with_mfa_asks_once_in_a_process(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     with scripted_aws(upstream=lab.ec2.meta.endpoint_url) as api:
@@ -106,7 +106,7 @@ def in_minutes(minutes: int) -> str:
     return (datetime.now(UTC) + timedelta(minutes=minutes)).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize(("minutes", "remarked"), [(None, False), (20, True), (100, True), (3000, False)])
 def test_credentials_that_end_before_the_clusters_time_are_remarked(
     lab: Lab, monkeypatch: pytest.MonkeyPatch, minutes: int | None, remarked: bool
@@ -152,7 +152,7 @@ def test_what_may_not_be_done_is_a_remark_where_permissions_are_skipped(lab: Lab
 OFFERED = [("abcdef", ""), ("abcdf", "e"), ("c", "abdef"), ("", "abcdef")]
 
 
-@pytest.mark.extensive
+@pytest.mark.integration
 @pytest.mark.parametrize(("offered", "refused"), OFFERED, ids=lambda value: value or "none")
 def test_zones_without_the_type_are_left_out_or_refused(lab: Lab, offered: str, refused: str) -> None:
     def answer(call: Call) -> tuple[int, str] | None:
