@@ -55,12 +55,14 @@ _LOGIN = re.compile(r"""(?i)(\bauth"?[ \t]*[:=][ \t]*")[^":\s]{1,200}:[^"\n]{1,2
 _UNQUOTED = (
     r"""(?:[^\s"'`<>,;&\\()\[\]{}]|[,;&](?!\s|$|["']?[\w.-]+["']?[=:])(?=\S)|[)\]}](?=[\w!@\#$%^*+/=-])|[(\[{](?=\S))"""
 )
+_BEFORE_QUOTE = r"(?:Secret(?:Str|Bytes)?\()?[bfruBFRU]{0,2}"
+"""The prefix of a string in Python, perhaps inside our own wrapper or pydantic's."""
 _VALUE = re.compile(
     rf"""(?x)
       (?P<escaped> (?P<slashes>\\+)["'] (?P<in_escaped>.*?) (?P=slashes)["'] )
     | (?P<entity> (?:&quot;|&\#34;) (?P<in_entity>.*?) (?:&quot;|&\#34;) )
-    | [bfruBFRU]{{0,2}}"(?P<double> (?:[^"\\\n]|\\.)* ) (?:"|$|(?=\n))
-    | [bfruBFRU]{{0,2}}'(?P<single> [^'\n]* ) (?:'|$|(?=\n))
+    | {_BEFORE_QUOTE}"(?P<double> (?:[^"\\\n]|\\.)* ) (?:"|$|(?=\n))
+    | {_BEFORE_QUOTE}'(?P<single> [^'\n]* ) (?:'|$|(?=\n))
     | (?P<list> \[ (?=[^\[\]]*["']) [^\[\]{{}}]* \] )
     | (?P<block> [|>][+-]?[ \t]*\n (?:[ \t]+[^\n]+(?:\n|$))+ )
     | (?P<bare> (?![(\[{{]) {_UNQUOTED}+ )
@@ -209,8 +211,6 @@ def _is_prose(name: str, word: str, after: str) -> bool:
 
 def _is_code(name: str, value: str, *, spaced: bool) -> bool:
     """Return whether an unquoted word is an expression or a name, as in a traceback's source code."""
-    if re.match(r"\w*[Ss]ecret\w*\([\"']", value):
-        return False
     if value.startswith("$"):
         variable = value[1:].strip("{}")
         return variable.isidentifier() and is_secret_name(variable)

@@ -72,10 +72,13 @@ InvalidClientTokenId: «AKIA...MPLE»
 db_password_old: «w1nter», token_value_2=«0x77aa»
   plain_text_passwd: '«0riole»'
 &quot;token&quot;: &quot;«7up»&quot;
+Login(password=SecretStr('«0riole»'), token=Secret("«b1gs33cr3t»"), user="ops")
+password=«$2y$10$N9qo8uLOickgx2ZMRZoMye»
 """
 
 LOOKALIKES = f"""
 token_ttl = 30m
+token = get_secret("nomad/bootstrap"), password = Secret(value), TOKEN=$NOMAD_TOKEN
 token_policies = ["agent-read", "node-write"]
 "enable_token_persistence": true,
 "encrypt_verify_incoming": true, "encrypt_verify_outgoing": true
@@ -167,3 +170,15 @@ def test_a_long_text_takes_no_more_time_for_each_character(piece: str) -> None:
 
     redact("token=x")
     assert seconds(160_000) < 40 * seconds(10_000) + 0.5  # 16 times, or 256 where it grows with the square
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ('tokens = ["b1gs33cr3t", "5f3cd0b2"]', 'tokens = ["(hidden)"]'),
+        ("password: |\n  first-line\n  second-line\nuser: ops", "password: |\n  (hidden)\nuser: ops"),
+    ],
+    ids=["list", "block"],
+)
+def test_a_secret_in_another_shape_goes(text: str, expected: str) -> None:
+    assert redact(text) == expected == redact(expected)
