@@ -43,3 +43,10 @@ resource "aws_sqs_queue_policy" "refused" {
   queue_url = aws_sqs_queue.refused_fixed.url
   policy    = "{}"
 }
+
+# A known name is unique only with the run's id, and a choice only if each option is.
+resource "aws_sqs_queue" "with_run" { name = "q-nt-20270101-abcdef" }
+resource "aws_sqs_queue" "after_known" { name = "${aws_sqs_queue.with_run.arn}-dead" }
+resource "aws_sqs_queue" "refused_after_known" { name = "${aws_sqs_queue.fixed.arn}-dead" }
+resource "aws_sqs_queue" "with_choice" { name = "q-${local.maybe ? local.own : random_id.long.hex}" }
+resource "aws_sqs_queue" "refused_with_choice" { name = "q-${local.maybe ? local.own : "shared"}" }

@@ -128,3 +128,33 @@ module "refused_default" {
   source = "./gateway"
   vpc    = local.maybe ? local.own : null
 }
+
+# A name that the plan knows is followed through the resource that has it.
+resource "aws_iam_role" "own" {
+  name               = "free"
+  assume_role_policy = "{}"
+}
+resource "aws_iam_role_policy_attachment" "own" {
+  role       = local.maybe ? aws_iam_role.own.name : aws_iam_role.own.id
+  policy_arn = "arn:aws:iam::aws:policy/ReadOnlyAccess"
+}
+resource "aws_iam_role_policy_attachment" "refused" {
+  role       = local.maybe ? aws_iam_role.own.name : "production"
+  policy_arn = "arn:aws:iam::aws:policy/ReadOnlyAccess"
+}
+
+# The items of what a provider computes, and of what nothing is known of.
+resource "aws_internet_gateway" "refused_item" { vpc_id = element(data.aws_vpc.found.cidr_block_associations, 0).state }
+resource "aws_internet_gateway" "refused_split" { vpc_id = element(split(",", local.found), 0) }
+resource "aws_internet_gateway" "splat" { vpc_id = element(local.own_records[*].id, 1) }
+resource "aws_internet_gateway" "refused_splat" { vpc_id = element(local.records[*].id, 1) }
+locals {
+  own_records = local.maybe ? [{ id = local.own }] : [{ id = local.own }, { id = local.own }]
+  records     = local.maybe ? [{ id = local.own }] : [{ id = local.own }, { id = var.production }]
+}
+
+module "refused_unset" { source = "./gateway" }
+module "refused_optional" {
+  source   = "./optional"
+  networks = local.maybe ? [{ vpc = local.own }] : [{ vpc = null }]
+}

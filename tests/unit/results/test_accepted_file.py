@@ -77,3 +77,14 @@ def test_a_later_verdict_accepts_the_same_destruction_again(tmp_path: Path) -> N
         add_accepted(tmp_path / NAME, chosen_failures(verdict, (), "Intended.", None))
     first, second = read_accepted(tmp_path / NAME)
     assert first.receipt != second.receipt
+
+
+def test_a_misspelt_table_is_refused(tmp_path: Path) -> None:
+    (tmp_path / NAME).write_text('[[acepted]]\nid = "job-87eba76e"\n')
+    with pytest.raises(UsageError, match=r"expected only \[\[accepted\]\] tables, found acepted"):
+        read_accepted(tmp_path / NAME)
+
+
+def test_a_recurring_acceptance_is_read_as_it_was_written(tmp_path: Path) -> None:
+    add_accepted(tmp_path / NAME, [replace(ENTRY, recurring=True)])
+    assert [one.recurring for one in read_accepted(tmp_path / NAME)] == [True]

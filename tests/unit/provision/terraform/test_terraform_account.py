@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from nomad_testkit.errors import ExampleError
+from nomad_testkit.hcl.evaluation import Evaluator
 from nomad_testkit.provision.terraform.guards import proxy as proxy_guard
 from nomad_testkit.provision.terraform.guards.account import guard_account, unlimited_providers
 from nomad_testkit.provision.terraform.overrides import require_own_backend
@@ -157,3 +158,18 @@ def test_credentials_for_aws_are_unset_for_the_embedded_ec2(tmp_path: Path, line
     proxy_guard.guard_proxy(configuration(tmp_path, root=f'provider "aws" {{\n  {line}\n}}\n'))
     written = [json.loads(file.read_text())["provider"]["aws"][0] for file in tmp_path.glob(PROXY_OVERRIDE)]
     assert [name for block in written for name in block] == unset
+
+
+@pytest.mark.parametrize(
+    ("argument", "ids", "limit"),
+    [
+        ("allowed_account_ids", [ACCOUNT], ACCOUNT),
+        ("allowed_account_ids", ["210987654321"], "000000000000"),
+        ("forbidden_account_ids", ["210987654321"], ACCOUNT),
+        ("forbidden_account_ids", [ACCOUNT], "000000000000"),
+    ],
+)
+def test_a_computed_list_of_accounts_still_applies(tmp_path: Path, argument: str, ids: list[str], limit: str) -> None:
+    guard_account(configuration(tmp_path, root=f'provider "aws" {{ {argument} = local.ids }}'), ACCOUNT)
+    written = limits(tmp_path)["aws"][0]["allowed_account_ids"]
+    assert Evaluator().binding(local={"ids": ids}).value(written) == [limit]

@@ -3,29 +3,33 @@
 
 import json
 import re
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import botocore.session
 import pytest
 from botocore import xform_name
 from configurations import write
-from moto_account import PUBLIC_KEY, REGION, launch, moto_account, of_run, security_group
+from moto_account import PUBLIC_KEY, REGION, launch, make_client, moto_account, of_run, security_group
 
-from nomad_testkit.errors import ExampleError, TeardownError
+from nomad_testkit.errors import DeployError, ExampleError, TeardownError
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards import resource_types
-from nomad_testkit.provision.terraform.guards.adopted import Existing
+from nomad_testkit.provision.terraform.guards.adopted import Existing, judge_apply, release
 from nomad_testkit.provision.terraform.guards.listings import LISTINGS, ONLY_IN_STATE, Listing
 from nomad_testkit.provision.terraform.guards.ownership import LOOKUPS
-from nomad_testkit.provision.terraform.guards.plan import guard_plan
+from nomad_testkit.provision.terraform.guards.plan import guard_plan, inherit_adopted, lift_prevent_destroy
 from nomad_testkit.provision.terraform.state import Resource, State
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.destroy import sweep
+from nomad_testkit.targets.aws import account
 from nomad_testkit.wait import Deadline
 
 SESSION: Any = botocore.session.get_session()
@@ -55,19 +59,19 @@ def test_every_listing_fits_its_api():
 def guard(tmp_path, monkeypatch):
     """Judge a plan of these changes against moto's account, and return the record of what existed."""
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
-    run, folder = Run.new(), write(tmp_path / "mine", main="")
-    (run.folder / "terraform").mkdir()
+    run = Run.new()
+    folder = write(run.folder / "terraform/mine", main="")
     workspace = Workspace(run.folder / "terraform", folder, folder, Path("tofu"), {})
 
-    def judge(*changes, state=(), allowed=()):
-        target = SimpleNamespace(client=client, region=REGION)
+    def judge(*changes, state=(), allowed=(), applied=()):
+        target = SimpleNamespace(client=client, region=REGION, endpoint_url=None)
         context = Context(run, PUBLIC_KEY, target, {}, Settings(allow_outside=allowed), print)
         plan = {"resource_changes": changes}
-        guard_plan(plan, workspace, TerraformExample.of(folder), context, State(state))
+        guard_plan(plan, workspace, TerraformExample.of(folder), context, State(state), applied=applied)
         return Existing.load(run)
 
     with moto_account(monkeypatch) as client:
-        yield SimpleNamespace(judge=judge, client=client, run=run)
+        yield SimpleNamespace(judge=judge, client=client, run=run, workspace=workspace)
 
 
 def change(type_, *actions, before=None, **after):
@@ -160,3 +164,63 @@ def test_the_sweep_spares_what_was_adopted_although_it_has_the_tag(guard):
     adopted, own = launch(guard.client, tags, count=2)
     gone = sweep(guard.client, guard.run.run_id, None, deadline=Deadline.after(60), spare={adopted})
     assert [line for line in gone if line.startswith("instance")] == [f"instance {own}"]
+
+
+def test_an_apply_that_has_adopted_fails_and_the_teardown_forgets_only_that(guard):
+    old = security_group(guard.client, "old")
+    guard.judge(change("security_group"))
+    state = State((resource("security_group", "old", id=old), resource("security_group", "new", id="sg-new")))
+    workspace, runner = Mock(state=lambda _: state, final_state=lambda *_: state), Mock(hide=str)
+    with pytest.raises(DeployError, match=rf"taken over .*\n  - aws_security_group.old \({old}\) existed"):
+        judge_apply(workspace, runner, guard.run, Mock(), print)
+    release(workspace, runner, guard.run, Mock(), Deadline.after(60))
+    assert workspace.forget.call_args.args[0] == ["aws_security_group.old"]
+
+
+def test_hosts_may_not_join_those_of_another_cluster(guard):
+    hosts = change("instance", user_data="provider=aws tag_key=cluster tag_value=main")
+    guard.judge(hosts)
+    (other,) = launch(guard.client, {"cluster": "main"})
+    with pytest.raises(ExampleError, match=rf"auto-join by cluster=main: .*{other}.* would merge"):
+        guard.judge(hosts)
+
+
+def test_a_name_is_looked_for_in_each_region_if_only_terraform_knows_the_region(guard, monkeypatch):
+    monkeypatch.setattr(account, "enabled_regions", lambda **_: [REGION, "eu-west-1"])
+    monkeypatch.setattr(account, "clients", lambda region, **_: partial(make_client, region=region))
+    make_client("sqs", "eu-west-1").create_queue(QueueName="drain")
+    guard.judge(change("sqs_queue", name="drain"))
+    write(guard.workspace.directory, main='provider "aws" { region = trimspace(file("region")) }')
+    with pytest.raises(ExampleError, match="one with the name 'drain' exists already"):
+        guard.judge(change("sqs_queue", name="drain"))
+
+
+PROTECTED = "".join(
+    f'resource "aws_{type_}" "a" {{\n  lifecycle {{ prevent_destroy = true }}\n}}\n' for type_ in ("iam_group", "vpc")
+)
+
+
+def lifted(workspace):
+    """Return the types that the teardown may destroy in spite of `prevent_destroy`."""
+    lift_prevent_destroy(workspace)
+    files = workspace.directory.glob("*destroy_override.tf.json")
+    return {type_ for file in files for type_ in json.loads(file.read_text())["resource"]}
+
+
+def test_prevent_destroy_is_lifted_only_for_what_the_run_has_created(guard):
+    write(guard.workspace.directory, main=PROTECTED + 'resource "aws_eip" "a" {}')
+    guard.judge(change("vpc"), applied=["aws_eip.a"])
+    assert lifted(guard.workspace) == set(), "nothing says what the earlier stage has adopted"
+    guard.client("iam").create_group(GroupName="a")
+    guard.judge(change("iam_group", name="a"), change("vpc"), allowed=("aws_iam_group",))
+    assert lifted(guard.workspace) == {"aws_vpc"}
+
+
+@pytest.mark.parametrize(("record", "types"), [('["aws_iam_group.a"]', {"aws_vpc"}), (None, set())])
+def test_what_an_earlier_apply_may_have_adopted_stays_protected(guard, tmp_path, record, types):
+    write(guard.workspace.directory, main=PROTECTED)
+    guard.judge(change("vpc"))
+    if record:
+        (tmp_path / "adopted.json").write_text(record)
+    inherit_adopted(guard.workspace, replace(guard.workspace, folder=tmp_path))
+    assert lifted(guard.workspace) == types
