@@ -9,7 +9,7 @@ from recorded_cluster import recorded
 
 from nomad_testkit.checks import Broken, Check, Leader, Ok, Pending, RaftPeers
 from nomad_testkit.cluster.check import NotLookedAt
-from nomad_testkit.errors import UsageError, WaitTimeout
+from nomad_testkit.errors import UsageError, WaitTimeout, did_you_mean
 from nomad_testkit.wait import wait_until
 
 
@@ -87,3 +87,7 @@ def test_a_verdict_is_false_in_a_probe_too() -> None:
     cluster = recorded("batch-complete")
     with pytest.raises(WaitTimeout):
         wait_until("all checks", lambda: all(check.verdict(cluster) for check in [WithOr()]), within=0)
+
+
+def test_the_beginning_of_a_long_name_suggests_it() -> None:
+    assert did_you_mean("num", ["num_nomad_servers", "ami_id"]) == "; did you mean num_nomad_servers?"

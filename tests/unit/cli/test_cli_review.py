@@ -471,6 +471,11 @@ def test_a_branch_cannot_deselect_a_test():
     assert subjects(review({"infra/deselected": ""}, exits=1)) == ["test_a::test_a"]
 
 
+def test_the_reviews_own_selection_loses_no_test_of_a_night(nights):
+    nights.night(True)
+    assert review({"infra/deselected": ""}, "--suite", "colocated")["failures"] == []
+
+
 def test_a_base_that_cannot_be_tried_fails_closed(monkeypatch):
     monkeypatch.setattr(base_night, "run_task", run_task)  # its settings are refused before any request
     on_main({"pytest.ini": f"{INI}nomad_clients = many\n"})

@@ -171,6 +171,7 @@ IN_INPUTS = "instance_type ="
         ('["a", "b"]', '["a", 1]', "variables.zones.default", "the list ['a', 1]; expected a list of strings"),
         ('"server-count"', '"figure"', "variables.size.type", "the string 'figure'; expected one of string, integer"),
         ("variables.size]", "variables.inbound_cidr_blocks]", "variables.inbound_cidr_blocks", "a name that every"),
+        ("variables.size]", "variables.Size]", "variables.Size", "the name 'Size'"),
         ('"consul-cluster"', '"consul"', "module", "the string 'consul'; expected one of consul-cluster,"),
         ('"nomad-security-group-rules"', '"nomad-security-rules"', "extra_modules", "the string 'nomad-"),
         ('"boot.sh"', '"boot.bash"', "user_data",

@@ -9,6 +9,7 @@ import sys
 import tempfile
 from contextlib import contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from commits import commit_all, save
@@ -332,3 +333,14 @@ def test_an_editable_package_is_imported_from_the_snapshot(top, monkeypatch, sta
     with in_snapshot():
         (top / "src/team/a.py").write_text("A = 'edited'")
         assert subprocess.check_output([sys.executable, "-c", "import team.a; print(team.a.A)"]) == b"first\n"
+
+
+def test_a_module_of_the_project_is_forgotten_on_the_way_in_and_out(top, monkeypatch):
+    def imported_from(file):
+        monkeypatch.setitem(sys.modules, "of_the_team", SimpleNamespace(__file__=str(file)))
+
+    imported_from(top / TEST)
+    with in_snapshot():
+        assert "of_the_team" not in sys.modules
+        imported_from(Path.cwd() / TEST)
+    assert "of_the_team" not in sys.modules

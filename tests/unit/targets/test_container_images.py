@@ -10,7 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from nomad_testkit.errors import Lacking, UsageError
+from nomad_testkit.errors import ImageError, Lacking, UsageError
 from nomad_testkit.targets.embedded.image_archives import archived_images, opened
 from nomad_testkit.targets.embedded.registry import Registry, job_images, load_job_images
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
@@ -103,3 +103,14 @@ def test_job_needs_the_images_that_it_pulls() -> None:
         ("qemu", {"image": "disk"}),
     )
     assert list(map(str, job_images(tasks))) == ["redis:7", "quay.io/a/b:latest"]
+
+
+def test_an_engine_without_the_image_is_quoted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (docker := tmp_path / "docker").write_text("#!/bin/sh\necho No such image >&2; exit 1")
+    docker.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    registry = Registry(Mock(spec=EmbeddedTarget, ec2=Mock()))
+    monkeypatch.setattr(registry, "_start", Mock())
+    monkeypatch.setattr(registry, "_from_registry", Mock(side_effect=ImageError("no answer")))
+    with pytest.raises(ImageError, match="docker: No such image"):
+        registry.load("quay.io/team/web:1")
