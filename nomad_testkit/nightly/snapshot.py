@@ -128,7 +128,7 @@ def _working_in(snapshot: Snapshot, night: Night) -> Iterator[None]:
     moved |= importing_from(snapshot.top, snapshot.place_of(snapshot.top), before | moved)
     if "TMPDIR" in before:  # it may be relative
         moved["TMPDIR"] = tempfile.gettempdir()
-    _forget_modules(lambda file: file.is_relative_to(snapshot.top) and snapshot.has(file))
+    _forget_modules(snapshot.top, snapshot.has)
     try:
         os.environ.update(moved)
         with chdir(snapshot.place_of(Path.cwd())):
@@ -137,17 +137,22 @@ def _working_in(snapshot: Snapshot, night: Night) -> Iterator[None]:
         for name in moved:
             del os.environ[name]
         os.environ.update({name: before[name] for name in moved if name in before})
-        _forget_modules(lambda file: file.is_relative_to(snapshot.place_of(snapshot.top)))
+        _forget_modules(snapshot.place_of(snapshot.top), lambda file: True)
         with night.only_warning("what the run has written is not all copied into the checkout"):
             for file in snapshot.give_back():
                 night.warnings.append(f"the run has changed {shown_path(file)}, but your later version is kept")
 
 
-def _forget_modules(is_meant: Callable[[Path], bool]) -> None:
+def _forget_modules(folder: Path, is_meant: Callable[[Path], bool]) -> None:
     """Pytest refuses to import a conftest.py if it has imported the same module from another place."""
+    below = f"{str(folder).rstrip('/')}/"  # Path.is_relative_to is too slow for thousands of modules
     for name, module in list(sys.modules.items()):
-        file = getattr(module, "__dict__", {}).get("__file__")
-        if file and name.partition(".")[0] not in ("nomad_testkit", "__main__") and is_meant(Path(file)):
+        file = str(getattr(module, "__dict__", {}).get("__file__"))
+        if (
+            file.startswith(below)
+            and name.partition(".")[0] not in ("nomad_testkit", "__main__")
+            and is_meant(Path(file))
+        ):
             del sys.modules[name]
 
 
