@@ -18,7 +18,7 @@ def selected_in_ci(tests: Collection[str]) -> set[str]:
     files = {test.partition("::")[0] for test in tests}
     in_ci = _collected(*(file for file in files if file.startswith("tests/unit/")))
     for suite in SUITES.values():
-        if "integration" in suite.tiers and suite.name != "sessions" and any(map(suite.has, files)):
+        if "integration" in suite.tiers and suite.name != "coverage" and any(map(suite.has, files)):
             in_ci |= _collected(*shlex.split(suite.command)[1:], *suite.options("integration"))
     return in_ci & {*tests}
 

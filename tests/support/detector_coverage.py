@@ -1,10 +1,8 @@
-"""Measure how much of the detectors the tests without hosts reach, and fail if that has fallen.
+"""Count the detectors' ways to fail that their tests take, and fail unless they take all.
 
-Prints coverage.py's figure of statements and branches for each package, and each way to fail that no test has taken.
-Further arguments go to pytest.
+coverage_floors.py does that in CI; this runs only the detectors' own tests. Further arguments go to pytest.
 """
 
-import io
 import subprocess
 import sys
 import tempfile
@@ -14,16 +12,9 @@ from coverage import Coverage
 from ways_to_fail import ways_in
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-FLOORS = {
-    "audit": (100, 96),
-    "checks": (100, 96),
-    "scenarios": (100, 93),
-    "operations": (100, 90),
-    "baseline": (100, 97),
-}
-"""For each package, the least percent of its ways to fail, and of its statements and branches. Raise them freely."""
+DETECTORS = ("audit", "checks", "scenarios", "operations", "baseline")
 TESTS = [
-    *(f"tests/unit/{package}" for package in FLOORS),
+    *(f"tests/unit/{package}" for package in DETECTORS),
     *(f"tests/unit/nightly/test_{name}.py" for name in ("change_lines", "host_news", "job_changes")),
     *(f"tests/unit/provision/terraform/test_{name}.py" for name in ("rendered", "rollout_change")),
     "tests/unit/changes",
@@ -34,8 +25,8 @@ TESTS = [
 
 def measure(data_file: Path, arguments: list[str]) -> int:
     """Run the tests, and return their status."""
-    packages = ",".join(f"nomad_testkit/{package}" for package in FLOORS)
-    command = [sys.executable, "-m", "coverage", "run", "--branch", f"--source={packages}", f"--data-file={data_file}"]
+    packages = ",".join(f"nomad_testkit/{package}" for package in DETECTORS)
+    command = [sys.executable, "-m", "coverage", "run", f"--source={packages}", f"--data-file={data_file}"]
     return subprocess.call([*command, "-m", "pytest", "-q", "--tier=quick", *TESTS, *arguments], cwd=CHECKOUT)
 
 
@@ -52,22 +43,13 @@ def ways_of(coverage: Coverage, package: str) -> dict[str, bool]:
 
 def report(coverage: Coverage) -> list[str]:
     """Print the figures, and return what is wrong with them."""
-    wrong, untaken = [], []
-    print(f"{'package':<12}{'ways to fail':>20}{'statements and branches':>26}")
-    for package, (least_ways, least_code) in FLOORS.items():
+    untaken = []
+    print(f"{'package':<12}{'ways to fail':>14}")
+    for package in DETECTORS:
         ways = ways_of(coverage, package)
-        taken = sum(ways.values())
-        of_ways = 100 * taken / len(ways)
-        of_code = coverage.report(include=[f"{CHECKOUT}/nomad_testkit/{package}/*"], file=io.StringIO())
-        print(f"{package:<12}{f'{taken} of {len(ways)}':>13}{of_ways:>6.0f}%{of_code:>25.1f}%")
+        print(f"{package:<12}{f'{sum(ways.values())} of {len(ways)}':>14}")
         untaken += [way for way in ways if not ways[way]]
-        if of_ways < least_ways:
-            wrong.append(f"{package}: tests take {of_ways:.0f}% of its ways to fail, expected {least_ways}% or more")
-        if of_code < least_code:
-            wrong.append(f"{package}: tests reach {of_code:.1f}% of its code, expected {least_code}% or more")
-    for way in untaken:
-        print(f"no test takes {way}")
-    return wrong
+    return [f"no test takes {way}; add a case to tests/support/detectors" for way in untaken]
 
 
 def main(arguments: list[str]) -> int | str:
@@ -77,7 +59,7 @@ def main(arguments: list[str]) -> int | str:
         coverage = Coverage(data_file=Path(folder, "data"))
         coverage.load()
         wrong = report(coverage)
-    return "\n".join([*wrong, "Add cases to tests/support/detectors."]) if wrong else 0
+    return "\n".join(wrong) or 0
 
 
 if __name__ == "__main__":
