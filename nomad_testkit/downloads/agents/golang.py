@@ -24,6 +24,8 @@ _PROGRESS_SECONDS = 5.0
 _FIRST_GO_THAT_UPGRADES_ITSELF = (1, 21)
 _OWN_SETTINGS = {"GOFLAGS": "", "GOWORK": "off"}
 """Those of the user for other projects (vendoring, a workspace) must not affect a build; GOPROXY and the like apply."""
+_NO_DEBUG_DATA = "-gcflags=all=-dwarf=false"
+"""The linker's ``-w`` drops it, but the compiler would still spend time on it for each package."""
 _INSTALL_GO = "install Go from https://go.dev/dl/ and put its bin folder in PATH"
 
 
@@ -76,7 +78,7 @@ def build(program: GoProgram, folder: Path, progress: Progress, *, meanwhile: Ca
     binary = folder / program.name
     leash = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
     command = [*leash, go, "build", "-v", "-trimpath", "-tags", program.tags, "-ldflags", program.ldflags]
-    command += ["-o", str(binary), program.package]
+    command += [_NO_DEBUG_DATA, "-o", str(binary), program.package]
     progress(f"building {program} with {go}; this takes some minutes the first time")
     for attempt in range(1, ATTEMPTS + 1):
         with log.open("wb") as output:
