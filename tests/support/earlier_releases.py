@@ -12,6 +12,7 @@ from packaging.version import Version
 
 CHECKOUT = Path(__file__).parents[2]
 ARCHIVE = CHECKOUT / "tests/releases"
+DEBIANS_PYTHON = "/usr/bin/python3"
 
 
 def releases_with(name: str) -> list[str]:
@@ -64,16 +65,18 @@ def extract(commit: str, folder: Path, *paths: str) -> Path:
 
 def installed(release: str, folder: Path) -> Release:
     """Install an earlier release from its commit, with a state folder of its own."""
-    return installed_commit(RELEASES[release], folder)
+    # Releases before 0.9 need a function that conda's builds of Python do not have.
+    runs_here = Version(release) >= Version("0.9") or hasattr(os, "pidfd_open")
+    return installed_commit(RELEASES[release], folder, sys.executable if runs_here else DEBIANS_PYTHON)
 
 
-def installed_commit(commit: str, folder: Path) -> Release:
+def installed_commit(commit: str, folder: Path, python: str = sys.executable) -> Release:
     """Install a commit, whose files are then in `folder`/source."""
     source, venv, empty = extract(commit, folder / "source"), folder / "venv", folder / "empty"
     empty.mkdir()
     # With this file these releases ask GitHub for a plugin that the tests' Packer has built in.
     (source / "examples/nomad-consul-ami/plugins.pkr.hcl").unlink()
-    uv("venv", "--quiet", "--python", sys.executable, venv)
+    uv("venv", "--quiet", "--python", python, venv)
     uv("pip", "install", "--quiet", "--python", venv, source)
     path = f"{os.environ['PATH']}:{get_packer().parent}"  # these releases do not download a Packer
     return Release(venv / "bin", empty, {**os.environ, "NOMAD_TESTKIT_STATE": str(folder / "state"), "PATH": path})
