@@ -55,11 +55,12 @@ FLOORS = {
 SETTINGS = """
 [run]
 branch = true
-source_dirs = {package}
+# With `source`, each process would search the package for files that it has not run. The report names all files.
+include = {package}/*
 data_file = {folder}/data
 # Many tests run pytest or the command line in a process of its own.
 patch = subprocess
-disable_warnings = no-data-collected, no-sysmon, module-not-imported
+disable_warnings = no-data-collected, no-sysmon
 """
 
 
