@@ -13,6 +13,8 @@ from nomad_testkit.files.scratch import scratch_folder, with_users_paths
 from nomad_testkit.files.snapshot import Snapshot
 from nomad_testkit.files.snapshot_plan import Need
 
+pytestmark = pytest.mark.integration
+
 
 class ByName:
     def __init__(self, top):

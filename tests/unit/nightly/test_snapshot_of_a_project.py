@@ -25,6 +25,8 @@ from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.nightly.review.inputs import Change
 from nomad_testkit.nightly.snapshot import Checkout
 
+pytestmark = pytest.mark.integration
+
 INI = "[pytest]\nnomad_infrastructure = infra\nnomad_template = packer/a.pkr.hcl\nnomad_tests = tests\n"
 MAIN, TEMPLATE, TEST = "infra/main.tf", "packer/a.pkr.hcl", "tests/test_a.py"
 FILES = {"pytest.ini": INI, MAIN: "", TEMPLATE: "", TEST: "", ".gitignore": "*.bin\nbuild\nnomad-artifacts\n"}

@@ -44,6 +44,7 @@ def test_it(nomad_target, number):
 
 
 @pytest.mark.parametrize("code", ["123456", "000000"], ids=["right", "wrong"])
+@pytest.mark.integration
 def test_workers_share_what_one_code_gives(code: str, tmp_path: Path) -> None:
     (tmp_path / "config").write_text(PROFILE)
     (tmp_path / "test_inner.py").write_text(TESTS)

@@ -30,7 +30,7 @@ from nomad_testkit.targets.aws.network import chosen_network
 from nomad_testkit.targets.aws.policy import policy_file
 from nomad_testkit.targets.aws.routes import Reach, reach_of
 
-pytestmark = pytest.mark.usefixtures("aws_user")
+pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
 ALL, JUMP = "0.0.0.0/0", {"aws_jump_host": "admin@gate"}
 PUBLIC = "associate_public_ip_address"
 
