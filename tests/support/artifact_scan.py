@@ -107,8 +107,6 @@ def artifacts(folder: Path, *, since: float = 0.0) -> Iterator[Path]:
 
 def scan(paths: Iterable[Path], values: Iterable[str] = ()) -> list[Finding]:
     """List the lines of files that hold a secret."""
-    if str(ROOT) not in sys.path:  # the wheel's suite runs where nomad_testkit is not installed
-        sys.path.append(str(ROOT))
     from nomad_testkit.redaction import HIDDEN, KnownSecrets, redact
 
     known = KnownSecrets(values, least=12)

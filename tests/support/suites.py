@@ -43,6 +43,8 @@ class Suite:
     hosts: bool = True
     nomads: Sequence[str] = ()
     """The further versions of Nomad that it deploys. The second tier gets the one that it needs at first use."""
+    only_cloud: bool = False
+    """Whether no other suite with hosts may run beside it. Such suites run first, while those without hosts begin."""
     alone: bool = False
     """Whether it needs the machine to itself."""
     minutes: int = 180
@@ -119,8 +121,13 @@ def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
 
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, interrupt)
+    together = [suite for suite in suites if not suite.alone]
     with ThreadPoolExecutor(AT_ONCE) as with_hosts, ThreadPoolExecutor(1) as without:
-        runs = [(with_hosts if one.hosts else without).submit(run, one) for one in suites if not one.alone]
+        runs = [without.submit(run, suite) for suite in together if not suite.hosts]
+        for suite in together:
+            if suite.only_cloud:
+                run(suite)
+        runs += [with_hosts.submit(run, suite) for suite in together if suite.hosts and not suite.only_cloud]
         for one in runs:
             one.result()
     for suite in suites:

@@ -5,7 +5,7 @@ The same happens at the moment SUITES_END (in seconds since 1970), and when the 
 output is scanned for secrets.
 
 timeout(1) does not suffice: it may deliver a signal twice, which cuts a teardown short, and does not notice that tox
-was killed. Only the standard library is imported, because the environment of the wheel has nothing else.
+was killed.
 """
 
 import contextlib

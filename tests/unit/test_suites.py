@@ -83,6 +83,20 @@ def test_suites_share_only_a_doctor_that_passed(tmp_path: Path, status: int, doc
     assert (done.stdout.count("doctor ran"), done.stdout.count("session ran")) == (doctors, sessions)
 
 
+@pytest.mark.integration
+def test_only_suites_without_hosts_run_beside_the_only_cloud(tmp_path: Path) -> None:
+    (tmp_path / "nomad_testkit.py").touch()  # in place of the doctor
+    (tmp_path / "cloud.sh").write_text("until test -e beside; do sleep 0.1; done\ntouch ended\n")
+    (tmp_path / "suites.toml").write_text("""
+        other = {command = "sh -c 'test -e ended'"}
+        cloud = {command = "timeout 120 sh cloud.sh", only_cloud = true}
+        beside = {command = "sh -c 'touch beside'", hosts = false}
+    """)
+    done = run_third_tier(tmp_path)
+    assert done.returncode == 0, done.stdout
+    assert re.findall(r"==> (cloud|other)", done.stdout) == ["cloud", "other"]
+
+
 @pytest.mark.parametrize(("options", "topology"), [((), "colocated"), (("-m", "separate"), "separate")])
 @pytest.mark.integration
 def test_pytest_in_a_checkout_selects_only_the_bundled_suite(options: tuple[str, ...], topology: str) -> None:

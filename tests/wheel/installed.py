@@ -1,6 +1,6 @@
 """The wheel, as a user has it: everything is in it, and it runs its suite far from any checkout.
 
-`tox -e wheel` names this file, which no other run collects, from an environment without nomad_testkit.
+The suite `wheel` names this file, which no other run collects.
 """
 
 import email
