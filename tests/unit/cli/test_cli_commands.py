@@ -117,10 +117,16 @@ def test_exit_codes_are_told_and_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     for raised, code in errors:
         raised.add_note("and a note")
         monkeypatch.setattr(Run, "every", Mock(side_effect=raised))
-        result = call("status")
+        result = call("status", interrupted=code == 130)
         assert result.exit_code == code
         assert "and a note" in result.stderr
         assert "Traceback" not in result.output
+
+
+def test_ctrl_c_during_a_command_also_ends_the_tests(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Run, "every", Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt, match="nomad-testkit status was interrupted"):
+        call("status")
 
 
 @pytest.mark.parametrize(

@@ -135,7 +135,7 @@ def test_a_part_of_a_night_does_not_replace_the_last_good_ami(nights: Nights) ->
 
 def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
     nights.verdict = KeyboardInterrupt()
-    assert call("nightly", "--target", "aws").exit_code == 130
+    assert call("nightly", "--target", "aws", interrupted=True).exit_code == 130
     assert nights.amis() == nights.others
 
 
@@ -321,7 +321,7 @@ def test_an_interrupt_or_a_bug_replaces_the_green_report(error: BaseException, t
     nights.night(True)
     nights.builds = [error]
     with suppress(KeyError):
-        call("nightly", "--target", "aws")
+        call("nightly", "--target", "aws", interrupted=title == "Interrupted")
     assert f"<title>{title}" in Path("nomad-artifacts/report.html").read_text()
     assert list(junit_failures()) == ["build"]
 

@@ -238,7 +238,7 @@ def test_an_interrupted_promotion_publishes_nothing_unprotected_and_can_be_finis
     ami = account.built()
     parts = account.parts(ami)
     account.interrupt_at = done
-    assert call("promote", ami, *account.everything).exit_code == 130
+    assert call("promote", ami, *account.everything, interrupted=True).exit_code == 130
     assert account.value() == {}
     if done == 0:
         assert len(account.down(ami)) == len(parts)
@@ -267,7 +267,7 @@ def test_no_sweep_deletes_a_promoted_ami(form: str, account: Account) -> None:
     expired = tag_list({EXPIRES_TAG: "2000-01-01T00:00:00Z"})
     account.ec2.create_tags(Resources=[*parts, *account.parts(other)], Tags=expired)
     account.interrupt_at = len(account.writes) + 1  # it still has the tags of its run
-    assert call("promote", promoted).exit_code == 130
+    assert call("promote", promoted, interrupted=True).exit_code == 130
     account.monkeypatch.setenv("AWS_ACCESS_KEY_ID", CREDENTIALS.access_key_id)
     account.monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", CREDENTIALS.secret_access_key)
 

@@ -539,7 +539,7 @@ def test_the_base_is_decrypted_and_a_missing_input_is_named(sessions):
 def test_an_interrupted_review_keeps_no_ami(nights):
     nights.verdict = KeyboardInterrupt()
     save({"packer/install.sh": ""})
-    call("review", "--target", "aws")
+    call("review", "--target", "aws", interrupted=True)
     assert nights.amis() == nights.others
 
 

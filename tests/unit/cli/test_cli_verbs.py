@@ -241,7 +241,7 @@ def test_events_are_followed_and_told_once(monkeypatch: pytest.MonkeyPatch) -> N
     happened = [events.LoggedEvent(one, "ec2", "clients-0", f"event {one:.0f}") for one in (1.0, 2.0)]
     monkeypatch.setattr(events, "_logged_events", Mock(side_effect=[happened[:1], happened, happened]))
     monkeypatch.setattr(time, "sleep", Mock(side_effect=[None, None, KeyboardInterrupt]))
-    result = call("events", "--follow")
+    result = call("events", "--follow", interrupted=True)
     assert [line.rpartition(": ")[2] for line in result.stdout.splitlines()] == ["event 1", "event 2"]
 
 
@@ -249,7 +249,7 @@ def test_events_are_followed_and_told_once(monkeypatch: pytest.MonkeyPatch) -> N
 def test_watch_repeats_until_ctrl_c(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     left_up("dev")
     monkeypatch.setattr(time, "sleep", Mock(side_effect=[None, KeyboardInterrupt]))
-    result = call(command, "--watch")
+    result = call(command, "--watch", interrupted=True)
     assert (
         result.exit_code,
         result.stdout.count("Nomad has no leader" if command == "status" else "checks failed"),
