@@ -303,7 +303,8 @@ def test_a_page_is_fetched_and_a_time_out_lists_the_allocations(nomad_cluster: C
 
 def test_a_slow_task_is_restarted_and_a_system_jobs_allocation_is_replaced(nomad_cluster: Cluster) -> None:
     """Nomad responds to a restart only after the task has exited, here later than the clients' time-out."""
-    script = "trap 'echo reloaded' HUP; trap 'test -e slow || exit' INT; echo ready; while :; do sleep 0.2; done"
+    traps = "trap 'echo reloaded' HUP; trap 'test -e slow || exit' INT"
+    script = f"{traps}; echo ready | tee -a local/starts; while :; do sleep 0.2; done"
     text = hcl(f'command = "/bin/sh"\nargs = ["-c", "{script}"]', job='type = "system"', task='kill_timeout = "11s"')
     with nomad_cluster.submitted(text, may_crash=True) as job:
         allocation = wait_until("an allocation", job.running, within=SECONDS)[0]
@@ -316,7 +317,8 @@ def test_a_slow_task_is_restarted_and_a_system_jobs_allocation_is_replaced(nomad
         allocation.restart()
         assert allocation.restarts == 1
 
-        wait_until("its start", lambda: allocation.logs().count("ready") == 2, within=SECONDS)
+        # Not in its logs, which can miss the output of a task that restarts right after it was killed.
+        wait_until("its start", lambda: allocation.read("local/starts").count("ready") == 2, within=SECONDS)
         allocation.run("rm slow")
         allocation.stop()
         nomad_cluster.require(AllocationsRunning(job), within=SECONDS)
