@@ -32,6 +32,8 @@ _MOST_BYTES = 20_000_000
 _KEY_ID = re.compile(r"^\W*export AWS_ACCESS_KEY_ID=\S+$")
 """Printed on purpose by the command `env` and by a paused run."""
 _SECONDS = 1.0
+_RUNNING_MODULE, _ALL_MODULES = "modulecurrent", "module[0-9]*"
+"""The folders that module_folders.py makes; pytest links the latest one."""
 
 
 class Finding(NamedTuple):
@@ -61,24 +63,25 @@ class Witness:
     def __exit__(self, *_: object) -> None:
         self._over.set()
         self._thread.join(10)
-        self.look()
+        self.look(_ALL_MODULES)
 
     def _collect(self) -> None:
         while not self._over.wait(_SECONDS):
             self.look()
 
-    def _states_of_projects(self) -> Iterator[Path]:
+    def _states_of_projects(self, modules: str) -> Iterator[Path]:
         """List the state folders within tests. With thousands of tests, a glob would take a tenth of a processor."""
         with suppress(FileNotFoundError):
-            for folder in (self._temporary, *self._temporary.glob("popen-*")):
+            workers = (self._temporary, *self._temporary.glob("popen-*"))
+            for folder in (*workers, *(module for worker in workers for module in worker.glob(modules))):
                 states = (f"{folder}/{name}/state" for name in os.listdir(folder))  # noqa: PTH208
                 yield from (Path(state) for state in states if os.access(f"{state}/runs", os.F_OK))
 
-    def look(self) -> None:
+    def look(self, modules: str = _RUNNING_MODULE) -> None:
         """Read the current secrets; files may disappear meanwhile."""
         runs = "runs/*/secrets/*"
         places = [(self._state, runs), (Path("/run/nomad-testkit"), "cloud-*/secret-access-key")]
-        places += [(state, runs) for state in self._states_of_projects()]
+        places += [(state, runs) for state in self._states_of_projects(modules)]
         paths: list[Path] = []
         for folder, pattern in places:
             with suppress(FileNotFoundError):  # Python 3.11 raises it for a folder that is removed during the search

@@ -10,6 +10,7 @@ from socketserver import BaseServer
 from typing import TYPE_CHECKING
 
 import pytest
+from module_folders import folder_of_the_module  # noqa: F401
 from own_events import hidden_from_the_plugin  # noqa: F401
 from own_servers import only_own_servers  # noqa: F401
 

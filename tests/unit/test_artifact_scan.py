@@ -75,3 +75,20 @@ def test_the_secrets_of_runs_are_collected_also_within_tests(state: str, tmp_pat
     witness = Witness(tmp_path / "state", tmp_path / "temporary")
     witness.look()
     assert secret in witness.values
+
+
+def test_the_secrets_of_runs_are_collected_in_the_folders_of_modules(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    secret = secrets.token_hex(12)
+    (folder := tmp_path / "state/runs/nt-1/secrets").mkdir(parents=True)
+    (folder / "token").write_text(secret)
+    running = Witness(tmp_path / "none", tmp_path_factory.getbasetemp().parent)
+    running.look()
+    assert secret in running.values
+
+    (tmp_path / "temporary/popen-gw1/module7/test_a0").mkdir(parents=True)
+    (tmp_path / "state").rename(tmp_path / "temporary/popen-gw1/module7/test_a0/state")
+    with Witness(tmp_path / "none", tmp_path / "temporary") as at_the_end:
+        pass
+    assert secret in at_the_end.values
