@@ -348,6 +348,11 @@ def test_a_host_works_as_on_ec2(command: str, expected: str, hosts: Hosts) -> No
     assert hosts.ordinary.run(command).strip() == expected
 
 
+def test_a_host_has_its_own_table_of_connections_if_the_kernel_can_give_one(hosts: Hosts) -> None:
+    size = hosts.ordinary.run("cat /proc/sys/net/ipv4/tcp_ehash_entries || true").strip()  # negative if it is shared
+    assert size.isdigit() == Path("/proc/sys/net/ipv4/tcp_child_ehash_entries").exists()
+
+
 ZONES = """\
 #cloud-config
 timezone: Asia/Tokyo

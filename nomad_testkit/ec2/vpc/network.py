@@ -36,6 +36,8 @@ INTERNET_LINK = "internet"
 """The name of the link to everything else, in clouds that have it."""
 _DEAD_END = "dead-end"
 """The name of the link to which a host's address leads once the host is gone."""
+_TCP_BUCKETS = 16384
+"""The size of a host's table of connections, as Linux chooses it for 2 GiB of memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,6 +204,9 @@ def route_hosts() -> None:
         (ipv4 / f"conf/{which}/send_redirects").write_text("0")
     (ipv4 / "conf/all/rp_filter").write_text("0")
     (ipv4 / "conf/default/rp_filter").write_text("1")  # a host cannot use the address of another
+    # Otherwise hosts share the machine's table of connections, and each read of /proc/net/tcp searches all of it.
+    with suppress(OSError):  # new in Linux 6.1, and it only saves time
+        (ipv4 / "tcp_child_ehash_entries").write_text(str(_TCP_BUCKETS))
     _reject_for_gone_hosts()
 
 
