@@ -21,6 +21,8 @@ from typing import NoReturn
 HERE = Path(__file__).parent
 OUTCOMES = HERE.parents[1] / ".tox/outcomes"
 """What the third tier remembers; outside the environments, which tox may make anew."""
+FRESH_LOCK = HERE.parents[1] / ".tox/fresh.lock"
+"""Held while .ci/fresh runs. That has hosts too, and so counts as one of the suites that run at once."""
 DOCTOR = ["-m", "nomad_testkit", "doctor", "--fix", "--quiet"]
 AT_ONCE = 2
 """Of the suites with hosts: with three, the agents starve on two processors. The others use the time that is left."""
@@ -96,6 +98,11 @@ SUITES = {
 }
 
 
+def is_fresh_running() -> bool:
+    """Return whether .ci/fresh runs in this checkout."""
+    return FRESH_LOCK.exists() and subprocess.call(["flock", "--nonblock", "--shared", FRESH_LOCK, "true"]) != 0
+
+
 def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
     """Run suites in processes of their own, print each whole when it ends, and return 0 if all have passed."""
     started: list[subprocess.Popen[bytes]] = []
@@ -119,6 +126,10 @@ def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
         with printing:
             print(f"==> {suite.name}\n{output.decode(errors='replace')}", flush=True)
 
+    def await_fresh() -> None:
+        while not interrupted.is_set() and is_fresh_running():
+            interrupted.wait(1)
+
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, interrupt)
     together = [suite for suite in suites if not suite.alone]
@@ -127,6 +138,7 @@ def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
         for suite in together:
             if suite.only_cloud:
                 run(suite)
+        runs.append(with_hosts.submit(await_fresh))
         runs += [with_hosts.submit(run, suite) for suite in together if suite.hosts and not suite.only_cloud]
         for one in runs:
             one.result()

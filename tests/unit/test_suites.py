@@ -97,6 +97,27 @@ def test_only_suites_without_hosts_run_beside_the_only_cloud(tmp_path: Path) -> 
     assert re.findall(r"==> (cloud|other)", done.stdout) == ["cloud", "other"]
 
 
+@pytest.mark.integration
+def test_a_new_debian_counts_as_a_suite_with_hosts(tmp_path: Path) -> None:
+    """The pauses give a suite that does not wait the time to fail."""
+    (tests := tmp_path / "tests").mkdir()
+    (tests / "nomad_testkit.py").touch()  # in place of the doctor
+    (tests / "suites.toml").write_text("""
+        one = {command = "sh -c 'sleep 1; touch one'"}
+        other = {command = "sh -c 'test -e one && touch other'"}
+        last = {command = "sh -c 'test -e ended'", alone = true}
+    """)
+    (tmp_path / ".tox").mkdir()
+    fresh = "echo locked; until test -e other; do sleep 0.1; done; sleep 2; touch ended"
+    command = ["timeout", "120", "flock", str(tmp_path / ".tox/fresh.lock"), "sh", "-c", fresh]
+    with subprocess.Popen(command, cwd=tests, stdout=subprocess.PIPE) as running:
+        assert running.stdout is not None
+        running.stdout.readline()
+        done = run_third_tier(tests)
+        running.terminate()
+    assert done.returncode == 0, done.stdout
+
+
 @pytest.mark.parametrize(("options", "topology"), [((), "colocated"), (("-m", "separate"), "separate")])
 @pytest.mark.integration
 def test_pytest_in_a_checkout_selects_only_the_bundled_suite(options: tuple[str, ...], topology: str) -> None:
