@@ -254,8 +254,9 @@ def test_a_hook_times_out_with_its_default_result(default: str) -> None:
         ended.append((member, result))
         done.set()
 
-    actions = LifecycleActions(threading.RLock(), proceed)
-    actions.begin("i-1", [SimpleNamespace(name="ready", heartbeat_timeout=0.01, default_result=default)])
+    actions = LifecycleActions(lock := threading.RLock(), proceed)
+    with lock:  # as the API holds it; else the time could be up before `begin` has returned
+        actions.begin("i-1", [SimpleNamespace(name="ready", heartbeat_timeout=0.01, default_result=default)])
     assert done.wait(120)
     assert ended == [("i-1", default)]
 
