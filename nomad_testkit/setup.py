@@ -202,7 +202,7 @@ def uv_settings(pip_config: str) -> dict[str, str]:
 def environment(command: Sequence[str], tox: Path, pip_config: str) -> Mapping[str, str]:
     """Return the command's environment, with tox first in PATH; the first tier runs two environments at a time.
 
-    With three, their agents starve on two processors. The other tiers run their suites in pairs themselves.
+    With three, their agents starve on two processors. The other tiers schedule their suites themselves.
     """
     at_once = {"TOX_PARALLEL": "2"} if list(command) == ["tox"] else {}
     path = os.pathsep.join([str(tox / "bin"), os.environ.get("PATH", os.defpath)])

@@ -12,9 +12,10 @@ import sys
 import threading
 import time
 import tomllib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
@@ -22,10 +23,12 @@ HERE = Path(__file__).parent
 OUTCOMES = HERE.parents[1] / ".tox/outcomes"
 """What the third tier remembers; outside the environments, which tox may make anew."""
 FRESH_LOCK = HERE.parents[1] / ".tox/fresh.lock"
-"""Held while .ci/fresh runs. That has hosts too, and so counts as one of the suites that run at once."""
+"""Held while .ci/fresh runs. That has hosts too, and so takes the room of a large suite."""
 DOCTOR = ["-m", "nomad_testkit", "doctor", "--fix", "--quiet"]
-AT_ONCE = 2
-"""Of the suites with hosts: with three, the agents starve on two processors. The others use the time that is left."""
+ROOM, LARGE, SMALL = 4, 2, 1
+"""The room for suites with hosts, and how much of it one takes: beside a third large one, the agents would starve."""
+AT_ONCE = 3
+"""Of the suites with hosts: two processors carry about three clusters. The other suites use the time that is left."""
 
 
 @dataclass(frozen=True)
@@ -45,6 +48,8 @@ class Suite:
     hosts: bool = True
     nomads: Sequence[str] = ()
     """The further versions of Nomad that it deploys. The second tier gets the one that it needs at first use."""
+    small: bool = False
+    """Whether its tests of the second tier have one small cluster at a time. In the third tier, each suite is large."""
     only_cloud: bool = False
     """Whether no other suite with hosts may run beside it. Such suites run first, while those without hosts begin."""
     alone: bool = False
@@ -57,6 +62,10 @@ class Suite:
         given = Path(path.partition("::")[0])
         own = [Path(word) for word in shlex.split(self.command) if word.startswith("tests/")]
         return any(given.is_relative_to(one) or one.is_relative_to(given) for one in own)
+
+    def size(self, tier: str | None) -> int:
+        """Return how much room its tests of a tier take."""
+        return SMALL if self.small and tier == "integration" else LARGE
 
     def prepare(self, tier: str | None = None, *, skip_doctor: bool = False) -> None:
         """Install and download what it needs, so that this counts for no time limit of a test."""
@@ -103,11 +112,11 @@ def is_fresh_running() -> bool:
     return FRESH_LOCK.exists() and subprocess.call(["flock", "--nonblock", "--shared", FRESH_LOCK, "true"]) != 0
 
 
-def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
+def run_several(suites: Sequence[Suite], tier: str | None, options: Sequence[str]) -> int:
     """Run suites in processes of their own, print each whole when it ends, and return 0 if all have passed."""
     started: list[subprocess.Popen[bytes]] = []
     results: dict[str, tuple[int, float]] = {}
-    interrupted, printing = threading.Event(), threading.Lock()
+    interrupted, printing, room = threading.Event(), threading.Lock(), threading.Semaphore(ROOM)
 
     def interrupt(*_: object) -> None:
         interrupted.set()
@@ -126,6 +135,12 @@ def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
         with printing:
             print(f"==> {suite.name}\n{output.decode(errors='replace')}", flush=True)
 
+    def run_in_room(size: int, work: Callable[[], None]) -> None:
+        try:
+            work()
+        finally:
+            room.release(size)
+
     def await_fresh() -> None:
         while not interrupted.is_set() and is_fresh_running():
             interrupted.wait(1)
@@ -138,8 +153,12 @@ def run_several(suites: Sequence[Suite], options: Sequence[str]) -> int:
         for suite in together:
             if suite.only_cloud:
                 run(suite)
-        runs.append(with_hosts.submit(await_fresh))
-        runs += [with_hosts.submit(run, suite) for suite in together if suite.hosts and not suite.only_cloud]
+        waiting: list[tuple[int, Callable[[], None]]] = [(LARGE, await_fresh)]
+        waiting += [(one.size(tier), partial(run, one)) for one in together if one.hosts and not one.only_cloud]
+        for size, work in waiting:
+            for _ in range(size):
+                room.acquire()
+            runs.append(with_hosts.submit(run_in_room, size, work))
         for one in runs:
             one.result()
     for suite in suites:
@@ -177,7 +196,7 @@ def main(words: list[str]) -> int:
     # It boots a host, so it runs once for all. If it fails, each suite with hosts repeats it and reports the failure.
     if any(suite.hosts for suite in suites) and subprocess.call([sys.executable, *DOCTOR]) == 0:
         options.append("--skip-doctor")
-    return run_several(suites, [*options, "--", *arguments])
+    return run_several(suites, chosen.tier, [*options, "--", *arguments])
 
 
 if __name__ == "__main__":

@@ -47,12 +47,12 @@ def test_a_release_needs_the_tests() -> None:
     assert jobs_of("tests.yml")["tests"]["steps"][-1]["run"].endswith(" .ci/run")
 
 
-def run_third_tier(directory: Path) -> subprocess.CompletedProcess[str]:
+def run_tier(directory: Path, tier: str = "extensive") -> subprocess.CompletedProcess[str]:
     """Run the suites of the directory's own suites.toml."""
     (directory / "support").mkdir()
     for name in ("suites.py", "time_limit.py", "give_way.py", "artifact_scan.py"):
         (directory / "support" / name).symlink_to(Path(suites.__file__).with_name(name))
-    command = [sys.executable, f"{directory}/support/suites.py", "--tier", "extensive", "--", "-q"]
+    command = [sys.executable, f"{directory}/support/suites.py", "--tier", tier, "--", "-q"]
     return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
 
 
@@ -64,7 +64,7 @@ def test_a_tier_runs_all_its_suites_and_fails_with_any(tmp_path: Path, last: str
         one = {{hosts = false, command = "{last}"}}
         other = {{hosts = false, command = "false", tiers = ["integration"]}}
     """)
-    done = run_third_tier(tmp_path)
+    done = run_tier(tmp_path)
     assert (done.returncode, re.findall(r"==> (\w+)", done.stdout)) == (status, ["one", "alone"])
     assert re.search(r"--tier=extensive -p passed_tests --outcomes=\S+/alone.jsonl -q", done.stdout)
 
@@ -78,7 +78,7 @@ def test_suites_share_only_a_doctor_that_passed(tmp_path: Path, status: int, doc
         one = {command = "echo session ran"}
         other = {command = "echo session ran"}
     """)
-    done = run_third_tier(tmp_path)
+    done = run_tier(tmp_path)
     assert done.returncode == status
     assert (done.stdout.count("doctor ran"), done.stdout.count("session ran")) == (doctors, sessions)
 
@@ -92,9 +92,38 @@ def test_only_suites_without_hosts_run_beside_the_only_cloud(tmp_path: Path) -> 
         cloud = {command = "timeout 120 sh cloud.sh", only_cloud = true}
         beside = {command = "sh -c 'touch beside'", hosts = false}
     """)
-    done = run_third_tier(tmp_path)
+    done = run_tier(tmp_path)
     assert done.returncode == 0, done.stdout
     assert re.findall(r"==> (cloud|other)", done.stdout) == ["cloud", "other"]
+
+
+@pytest.mark.parametrize(
+    ("tier", "kinds", "at_once"),
+    [
+        ("integration", "large large small", 2),
+        ("integration", "large small small small", 3),
+        ("integration", "small small small small", 3),
+        ("extensive", "small small small", 2),
+    ],
+)
+@pytest.mark.integration
+def test_three_suites_run_at_once_only_if_two_are_small(tmp_path: Path, tier: str, kinds: str, at_once: int) -> None:
+    """Each waits until as many have begun as may; the pause gives one too many the time to begin too."""
+    (tmp_path / "nomad_testkit.py").touch()  # in place of the doctor
+    (tmp_path / "suite.sh").write_text(f"""
+        echo begins >> log
+        until test "$(grep -c begins log)" -ge {at_once}; do sleep 0.1; done
+        sleep 1
+        echo ends >> log
+    """)
+    common = f'command = "timeout 120 sh suite.sh", tiers = ["{tier}"]'
+    small = [str(kind == "small").lower() for kind in kinds.split()]
+    (tmp_path / "suites.toml").write_text(
+        "".join(f"s{n} = {{{common}, small = {one}}}\n" for n, one in enumerate(small))
+    )
+    done = run_tier(tmp_path, tier)
+    assert done.returncode == 0, done.stdout
+    assert (tmp_path / "log").read_text().split().index("ends") == at_once
 
 
 @pytest.mark.integration
@@ -113,7 +142,7 @@ def test_a_new_debian_counts_as_a_suite_with_hosts(tmp_path: Path) -> None:
     with subprocess.Popen(command, cwd=tests, stdout=subprocess.PIPE) as running:
         assert running.stdout is not None
         running.stdout.readline()
-        done = run_third_tier(tests)
+        done = run_tier(tests)
         running.terminate()
     assert done.returncode == 0, done.stdout
 
