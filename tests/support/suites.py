@@ -13,11 +13,13 @@ import threading
 import time
 import tomllib
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import NoReturn
+
+from nomad_testkit.files.locks import FileLock
 
 HERE = Path(__file__).parent
 OUTCOMES = HERE.parents[1] / ".tox/outcomes"
@@ -51,7 +53,10 @@ class Suite:
     small: bool = False
     """Whether its tests of the second tier have one small cluster at a time. In the third tier, each suite is large."""
     only_cloud: bool = False
-    """Whether no other suite with hosts may run beside it. Such suites run first, while those without hosts begin."""
+    """Whether no other suite with hosts may run beside it. Such suites run first, while those without hosts begin.
+
+    .ci/fresh may: its clouds are in a /run of its own, where no suite sees them.
+    """
     alone: bool = False
     """Whether it needs the machine to itself."""
     minutes: int = 180
@@ -109,65 +114,94 @@ SUITES = {
 
 def is_fresh_running() -> bool:
     """Return whether .ci/fresh runs in this checkout."""
-    return FRESH_LOCK.exists() and subprocess.call(["flock", "--nonblock", "--shared", FRESH_LOCK, "true"]) != 0
+    lock = FileLock(FRESH_LOCK, create=False)
+    try:
+        return not lock.try_acquire(shared=True)
+    except FileNotFoundError:
+        return False
+    finally:
+        lock.release()
+
+
+class Room:
+    """Starts work with hosts in the order in which it is given, each as soon as it fits."""
+
+    def __init__(self, threads: ThreadPoolExecutor) -> None:
+        self._threads = threads
+        self._free = threading.Semaphore(ROOM)
+
+    def start(self, size: int, work: Callable[[], None]) -> Future[None]:
+        """Wait for room, and give it to the work until that ends."""
+        for _ in range(size):
+            self._free.acquire()
+        started = self._threads.submit(work)
+        started.add_done_callback(lambda _: self._free.release(size))
+        return started
+
+
+class Runner:
+    """Runs suites in processes of their own, and prints each whole when it ends."""
+
+    def __init__(self, options: Sequence[str]) -> None:
+        self._options = options
+        self._started: list[subprocess.Popen[bytes]] = []
+        self._results: dict[str, tuple[int, float]] = {}
+        self._interrupted = threading.Event()
+        self._printing = threading.Lock()
+
+    def interrupt(self, *_: object) -> None:
+        """Interrupt the running suites, and start no other."""
+        self._interrupted.set()
+        for process in self._started:
+            process.send_signal(signal.SIGINT)
+
+    def run(self, suite: Suite) -> None:
+        """Run a suite to its end."""
+        if self._interrupted.is_set():
+            return
+        began = time.monotonic()
+        command = ["setpriv", "--pdeathsig", "INT", sys.executable, __file__, suite.name, *self._options]
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        self._started.append(process)
+        output, _ = process.communicate()
+        self._results[suite.name] = process.returncode, time.monotonic() - began
+        with self._printing:
+            print(f"==> {suite.name}\n{output.decode(errors='replace')}", flush=True)
+
+    def await_fresh(self) -> None:
+        """Wait while .ci/fresh runs."""
+        while not self._interrupted.is_set() and is_fresh_running():
+            self._interrupted.wait(1)
+
+    def report(self) -> int:
+        """Print the seconds of each suite, and return 0 if all have passed."""
+        for name, (status, seconds) in self._results.items():
+            print(f"  {name}: {'FAILED' if status else 'passed'} in {seconds:.0f} s")
+        return int(self._interrupted.is_set() or any(status for status, _ in self._results.values()))
 
 
 def run_several(suites: Sequence[Suite], tier: str | None, options: Sequence[str]) -> int:
-    """Run suites in processes of their own, print each whole when it ends, and return 0 if all have passed."""
-    started: list[subprocess.Popen[bytes]] = []
-    results: dict[str, tuple[int, float]] = {}
-    interrupted, printing, room = threading.Event(), threading.Lock(), threading.Semaphore(ROOM)
-
-    def interrupt(*_: object) -> None:
-        interrupted.set()
-        for process in started:
-            process.send_signal(signal.SIGINT)
-
-    def run(suite: Suite) -> None:
-        if interrupted.is_set():
-            return
-        began = time.monotonic()
-        command = ["setpriv", "--pdeathsig", "INT", sys.executable, __file__, suite.name, *options]
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-        started.append(process)
-        output, _ = process.communicate()
-        results[suite.name] = process.returncode, time.monotonic() - began
-        with printing:
-            print(f"==> {suite.name}\n{output.decode(errors='replace')}", flush=True)
-
-    def run_in_room(size: int, work: Callable[[], None]) -> None:
-        try:
-            work()
-        finally:
-            room.release(size)
-
-    def await_fresh() -> None:
-        while not interrupted.is_set() and is_fresh_running():
-            interrupted.wait(1)
-
+    """Run suites, as many at once as may, and return 0 if all have passed."""
+    runner = Runner(options)
     for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, interrupt)
+        signal.signal(number, runner.interrupt)
     together = [suite for suite in suites if not suite.alone]
     with ThreadPoolExecutor(AT_ONCE) as with_hosts, ThreadPoolExecutor(1) as without:
-        runs = [without.submit(run, suite) for suite in together if not suite.hosts]
+        runs = [without.submit(runner.run, suite) for suite in together if not suite.hosts]
         for suite in together:
             if suite.only_cloud:
-                run(suite)
-        waiting: list[tuple[int, Callable[[], None]]] = [(LARGE, await_fresh)]
-        waiting += [(one.size(tier), partial(run, one)) for one in together if one.hosts and not one.only_cloud]
-        for size, work in waiting:
-            for _ in range(size):
-                room.acquire()
-            runs.append(with_hosts.submit(run_in_room, size, work))
+                runner.run(suite)
+        room = Room(with_hosts)
+        runs.append(room.start(LARGE, runner.await_fresh))
+        for suite in together:
+            if suite.hosts and not suite.only_cloud:
+                runs.append(room.start(suite.size(tier), partial(runner.run, suite)))
         for one in runs:
             one.result()
     for suite in suites:
         if suite.alone:
-            run(suite)
-
-    for name, (status, seconds) in results.items():
-        print(f"  {name}: {'FAILED' if status else 'passed'} in {seconds:.0f} s")
-    return int(interrupted.is_set() or any(status for status, _ in results.values()))
+            runner.run(suite)
+    return runner.report()
 
 
 def main(words: list[str]) -> int:
