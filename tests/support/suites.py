@@ -193,9 +193,8 @@ def run_several(suites: Sequence[Suite], tier: str | None, options: Sequence[str
                 runner.run(suite)
         room = Room(with_hosts)
         runs.append(room.start(LARGE, runner.await_fresh))
-        for suite in together:
-            if suite.hosts and not suite.only_cloud:
-                runs.append(room.start(suite.size(tier), partial(runner.run, suite)))
+        sharing = [suite for suite in together if suite.hosts and not suite.only_cloud]
+        runs += [room.start(suite.size(tier), partial(runner.run, suite)) for suite in sharing]
         for one in runs:
             one.result()
     for suite in suites:
