@@ -17,6 +17,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import cache
+from importlib import resources
 from pathlib import Path
 from typing import NamedTuple
 
@@ -115,12 +116,23 @@ def scan(paths: Iterable[Path], values: Iterable[str] = ()) -> list[Finding]:
     known = KnownSecrets(values, least=12)
     found = []
     for path in paths:
-        text = path.read_text(errors="replace")
+        text = _without_style_sheet(path.read_text(errors="replace"))
         text = html.unescape(text) if path.suffix in (".html", ".xml") else text
         for number, line, hidden in _changed(text, redact(known.hide(text))):
             if not _KEY_ID.match(line) and not all(map(_is_in_sources, _fragments(line, hidden, HIDDEN))):
                 found.append(Finding(path, number, hidden or HIDDEN))
     return found
+
+
+def _without_style_sheet(text: str) -> str:
+    """Empty the lines of an exact copy of the report's style sheet: it is most of a report, and a source file."""
+    sheet = _style_sheet()
+    return text.replace(sheet, "\n" * sheet.count("\n"))
+
+
+@cache
+def _style_sheet() -> str:
+    return (resources.files("nomad_testkit") / "report/page.css").read_text(encoding="utf-8")
 
 
 def _changed(text: str, hidden: str) -> Iterator[tuple[int, str, str]]:

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from artifact_scan import Witness
+from artifact_scan import ROOT, Witness, scan
 
 SUPPORT = Path(__file__).parents[1] / "support"
 PLANTING = """
@@ -47,6 +47,15 @@ def test_a_suite_that_leaves_a_secret_fails_and_names_file_and_line(pytester: py
         ["*secrets in artifacts*", "*/nomad-artifacts/nt-1/user-data.log:2: joined by token=(hidden)"]
     )
     assert secret not in result.stdout.str()
+
+
+@pytest.mark.parametrize("lines_before", [0, 5, None], ids=["before", "within", "after"])
+def test_the_style_sheet_of_a_report_hides_no_secret(lines_before: int | None, tmp_path: Path) -> None:
+    lines = (ROOT / "nomad_testkit/report/page.css").read_text().splitlines()
+    place = len(lines) if lines_before is None else lines_before
+    lines.insert(place, f"token={secrets.token_hex(12)}")
+    (report := tmp_path / "report.html").write_text("\n".join(lines) + "\n")
+    assert [(one.line, one.text) for one in scan([report])] == [(place + 1, "token=(hidden)")]
 
 
 @pytest.mark.parametrize(("line", "status"), [("token={secret}", 1), ("token_ttl = 30m", 0), ("secret", 0)])
