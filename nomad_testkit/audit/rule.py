@@ -11,7 +11,6 @@ from typing import Any, Literal, get_args
 
 from nomad_testkit.audit.findings import Severity
 from nomad_testkit.errors import UsageError
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.results.subject import Subject
 
 Scope = Literal["host", "cluster"]
@@ -149,4 +148,4 @@ def registered() -> list[Rule]:
 
 
 def _origin(judge: Callable[..., Any]) -> tuple[str, str]:
-    return with_users_paths(inspect.getsourcefile(judge) or ""), judge.__qualname__
+    return inspect.getsourcefile(judge) or "", judge.__qualname__

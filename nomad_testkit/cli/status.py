@@ -13,7 +13,6 @@ from nomad_testkit.cli.lookup import every_host, fate, host_facts, named_run, op
 from nomad_testkit.cli.watching import show, watch_option
 from nomad_testkit.cluster.state import ClusterState, HostState, roles_of, state_of
 from nomad_testkit.errors import Ec2Error, TestkitError
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.provision.existing.left_jobs import left_jobs
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
@@ -102,7 +101,7 @@ def _found(run: Run, description: Mapping[str, Any], state: str) -> dict[str, An
         "name": run.name or None,
         "state": state,
         "meaning": _MEANINGS.get(state),
-        "example": with_users_paths(description.get("example", {}).get("folder", "")) or None,
+        "example": description.get("example", {}).get("folder", "") or None,
         "target": description.get("target", {}).get("name"),
         "endpoint_url": description.get("target", {}).get("endpoint_url"),
         "expires": description.get("expires"),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -13,8 +12,6 @@ from pathlib import Path
 from nomad_testkit.files.locks import FileLock
 
 _PREFIX = "nomad-testkit-scratch-"
-SNAPSHOT = "snapshot"
-"""The directory in a scratch directory below which a copy of a checkout has that checkout's absolute path."""
 
 
 @contextmanager
@@ -48,20 +45,3 @@ def remove_abandoned() -> None:
 def is_scratch(name: str) -> bool:
     """Return whether a directory has the name of one, of any process."""
     return name.startswith(_PREFIX)
-
-
-def with_users_paths(text: str) -> str:
-    """Replace each path in a snapshot by that of its original."""
-    if _PREFIX not in text:
-        return text
-    return re.sub(rf"{re.escape(os.path.realpath(tempfile.gettempdir()))}/{_PREFIX}\w+/{SNAPSHOT}(?=/)", "", text)
-
-
-def users_path(path: Path) -> Path:
-    """Return the absolute path of the original, if a path leads into a snapshot."""
-    return Path(with_users_paths(str(path.absolute())))
-
-
-def shown_path(path: Path) -> str:
-    """Return a path as the user would type it."""
-    return os.path.relpath(users_path(path), users_path(Path.cwd()))

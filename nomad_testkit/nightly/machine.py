@@ -9,7 +9,6 @@ from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.disk_space import free_bytes, full_among
-from nomad_testkit.files.scratch import users_path
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.targets.embedded.damage import require_whole
@@ -30,7 +29,7 @@ def require_room(example: ExampleRun) -> None:
 @contextmanager
 def room_watched(example: ExampleRun) -> Iterator[None]:
     """Raise one TestkitError in place of all failures of a block, if a disk was full meanwhile."""
-    folders = [state_path(), Path(tempfile.gettempdir()), users_path(example.places.artifacts)]
+    folders = [state_path(), Path(tempfile.gettempdir()), example.places.artifacts]
     with full_among(folders) as full:
         try:
             yield

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import cached_property
 
 from nomad_testkit.amis.keep import last_good
@@ -23,8 +24,7 @@ from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.nightly.session.launcher import Tested
-from nomad_testkit.nightly.snapshot import Checkout
-from nomad_testkit.settings import Settings
+from nomad_testkit.nightly.watch import Watch
 
 
 class Mode(ABC):
@@ -32,7 +32,8 @@ class Mode(ABC):
 
     def __init__(self, night: Night, screen: Screen) -> None:
         self.night, self.request, self.screen = night, night.first.request, screen
-        self.checkout: Checkout | None = None
+        self._watch: Watch | None = None
+        self._began_ns = time.time_ns()
 
     @cached_property
     def store(self) -> Store:
@@ -51,17 +52,20 @@ class Mode(ABC):
     def begin(self) -> Project:
         """Read the project, and take over the files of the last verdict."""
         try:
-            project = self.night.first.read_project()
-            self._take_turn(project.settings)
+            project = self._take_turn(self.night.first.read_project())
         finally:
             if self.night.may_write:  # a pipeline must not take yesterday's verdict for that of a refused night
                 begin_outputs(self.night, self.screen)
         return project
 
-    def _take_turn(self, settings: Settings) -> None:
-        night, may_write = self.night, self.night.may_write
+    def _take_turn(self, project: Project) -> Project:
+        """Wait for other nights of this name, and return the project as it is then."""
+        night, may_write, settings = self.night, self.night.may_write, project.settings
+        has_waited = False
 
         def wait(line: str) -> None:
+            nonlocal has_waited
+            has_waited = True
             night.may_write = False  # the files are the other night's
             self.screen.say(line)
 
@@ -69,10 +73,23 @@ class Mode(ABC):
         night.resources.enter_context(self.nights.locked(wait, only_reads=only_reads))
         night.may_write = may_write
         night.warnings += remove_plain_text(self.nights, settings)
+        if has_waited:
+            self._began_ns = time.time_ns()
+            return night.first.read_project()
+        return project
 
     @abstractmethod
     def read_inputs(self) -> None:
-        """Decide which examples are tested, and move into a snapshot of the checkout."""
+        """Decide which examples are tested, and note the state of the checkout."""
+
+    def watching(self) -> AbstractContextManager[None]:
+        """Return a block that ends with CheckoutChanged if an input changes."""
+        return self._watch.stopping() if self._watch else nullcontext()
+
+    def require_unchanged(self) -> None:
+        """Raise CheckoutChanged if an input has changed."""
+        if self._watch:
+            self._watch.require_unchanged()
 
     def validates(self, example: ExampleRun) -> bool:
         """Return whether Terraform validates an example, so that an invalid one costs no build and no hosts."""
@@ -100,6 +117,11 @@ class Mode(ABC):
     def attribute(self, example: ExampleRun) -> None:  # noqa: B027 - as above
         """Find out which of an example's failures its start has too."""
 
+    def discard(self) -> None:
+        """Delete what was built for a run that has no verdict."""
+        for example in reversed(self.night.examples):
+            self.store.discard(example.candidate, example.name)
+
     @abstractmethod
     def keep(self) -> None:
         """Store what later runs can reuse, and delete the rest. The verdict is final by then."""
@@ -116,14 +138,13 @@ class NightMode(Mode):
     def read_inputs(self) -> None:
         """Test and build everything: packages change without a commit."""
         with self.night.first.step("preflight"):
-            self.checkout = Checkout(self.night)
+            self._watch = Watch(self.night, self._began_ns)
             self._fingerprint = self._todays_fingerprint()
-            self.checkout.enter_snapshot()
 
     def _todays_fingerprint(self) -> Fingerprint | None:
         """Return None if git cannot tell, which only costs a review its shortcut."""
         with suppress(TestkitError, OSError):
-            if self.checkout and (repository := self.checkout.repository):
+            if self._watch and (repository := self._watch.repository):
                 return fingerprint_of(repository, repository.working_tree(), self.request)
         return None
 
@@ -147,6 +168,7 @@ class NightMode(Mode):
 
     def end(self) -> None:
         """Let reviews know whether the nights are red."""
-        if self.night.first.project and self.night.may_write:
+        has_changed = self._watch and self._watch.has_changed
+        if self.night.first.project and self.night.may_write and not has_changed:
             with self.night.only_warning("no review can recognize a revert"):
                 note_night(self.night, self.nights)

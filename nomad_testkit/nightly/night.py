@@ -21,7 +21,7 @@ from nomad_testkit.nightly.revisions.revision import Failures, Revision
 from nomad_testkit.nightly.revisions.versions import Version
 from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.redaction import redact
-from nomad_testkit.report.model import Origin, RunReport, TestRecord
+from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.results.acceptances import Accepted, inherited
 from nomad_testkit.results.result import Result
 from nomad_testkit.results.verdict import Verdict
@@ -88,8 +88,6 @@ class ExampleRun:
     no_rollout: str = ""
     """Why no rollout was rehearsed."""
     investigation: Investigation | None = None
-    origin: Origin | None = None
-    """The commit of the snapshot."""
 
     def read_project(self) -> Project:
         """Read its settings, which decide its places. Raise UsageError."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.scratch import shown_path
 from nomad_testkit.jobs import search
 from nomad_testkit.jobs.confinement import is_confined
 from nomad_testkit.nightly.preflight import Plan
@@ -21,7 +21,7 @@ def why_one_process(project: Project) -> str:
     nested = [file for path in settings.tests for file in _conftests_around(path.absolute())]
     scripts = [*filter(None, [settings.job_pre_script]), *settings.job_check.values()]
     code = [*project.conftests, *nested, *project.plugins, *scripts]
-    return f"{shown_path(code[0])} would run twice at once" if code else ""
+    return f"{os.path.relpath(code[0])} would run twice at once" if code else ""
 
 
 def why_one_cluster(project: Project, plan: Plan) -> str:
@@ -48,5 +48,5 @@ def _unconfined_jobs(project: Project, plan: Plan) -> Iterator[str]:
     configurations = [folder for pattern in patterns for folder in search.job_configurations(pattern)]
     if isinstance(example, TerraformExample) and search.has_job_resources(example.folder):
         configurations.append(example.folder)
-    yield from (f"the job {shown_path(file)}" for file in files if not is_confined(file))
-    yield from (f"a job of the Terraform in {shown_path(folder)}" for folder in configurations)
+    yield from (f"the job {os.path.relpath(file)}" for file in files if not is_confined(file))
+    yield from (f"a job of the Terraform in {os.path.relpath(folder)}" for folder in configurations)

@@ -11,7 +11,6 @@ from pathlib import Path
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.settings import ENV_PREFIX, Settings, table
 from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
@@ -202,4 +201,4 @@ class Places:
 def write_artifact(file: Path, text: str) -> None:
     """Write a file of the verdict, for its owner alone. Raise OSError."""
     private_folder(file.parent)
-    replace_private(file, with_users_paths(text), errors="replace")
+    replace_private(file, text, errors="replace")

@@ -27,6 +27,7 @@ from nomad_testkit.nightly.rows import new_row, require_first_example, row_plan
 from nomad_testkit.nightly.session.suites import run_suites
 from nomad_testkit.nightly.validation import providers_installed_meanwhile, validated_meanwhile
 from nomad_testkit.nightly.verdict import judge_example, why_no_rollout
+from nomad_testkit.nightly.watch import CheckoutChanged
 from nomad_testkit.provision.terraform.shared_providers import providers_shared
 from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
 from nomad_testkit.results.result import PASSED, TEST, Result
@@ -72,21 +73,17 @@ def _run_steps(night: Night, mode: Mode, screen: Screen) -> None:
         return
     night.resources.enter_context(providers_shared(night.scratch() / "providers.json"))
     try:
-        with validated_meanwhile(night, list(filter(mode.validates, night.touched)), screen):
-            _build(night, mode, screen)
-        with providers_installed_meanwhile(night):
-            mode.provide_start()
+        with mode.watching():
+            _build_and_test(night, mode, screen)
+            mode.require_unchanged()
             for example in night.touched:
-                _test(night, example, mode, screen)
-    except BaseException:
-        for example in reversed(night.examples):  # without a verdict, nobody needs what was built
-            mode.store.discard(example.candidate, example.name)
+                _judge(example, mode, screen)
+            _search(night, screen)
+    except BaseException as error:
+        # The AMIs of a red night stay for debugging, also if its search for the culprit is interrupted.
+        if isinstance(error, CheckoutChanged) or not all(example.verdict for example in night.touched):
+            mode.discard()
         raise
-    if mode.checkout:
-        night.touched[0].results += mode.checkout.changed_inputs()
-    for example in night.touched:
-        _judge(example, mode, screen)
-    _search(night, screen)
     with deferred(screen.say, "the verdict is being stored"), night.first.step("keep"):
         if night.is_releasable:
             commit_night(night, mode.store, screen.say)
@@ -114,6 +111,15 @@ def _preflight(night: Night, mode: Mode, screen: Screen) -> None:
             project = row.read_project()
             clear_verdict(row)
             row.plan = row_plan(project, first.plan, suites, screen.say)
+
+
+def _build_and_test(night: Night, mode: Mode, screen: Screen) -> None:
+    with validated_meanwhile(night, list(filter(mode.validates, night.touched)), screen):
+        _build(night, mode, screen)
+    with providers_installed_meanwhile(night):
+        mode.provide_start()
+        for example in night.touched:
+            _test(night, example, mode, screen)
 
 
 def _build(night: Night, mode: Mode, screen: Screen) -> None:

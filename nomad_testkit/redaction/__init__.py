@@ -7,7 +7,6 @@ It also gives the files of a night's snapshot the user's own paths, which accept
 
 from __future__ import annotations
 
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.redaction.known import KnownSecrets
 from nomad_testkit.redaction.names import hide_named_values, is_secret_name
 from nomad_testkit.redaction.private_keys import hide_private_keys
@@ -44,4 +43,4 @@ def hide_known(text: str) -> str:
 
     This is for tracebacks, because source code often has the names of secrets.
     """
-    return hide_tokens(hide_private_keys(_known.hide(with_users_paths(text))))
+    return hide_tokens(hide_private_keys(_known.hide(text)))

@@ -21,7 +21,6 @@ from nomad_testkit.bundled_suites import AMI, BOOT
 from nomad_testkit.cluster.timeline import PHASES
 from nomad_testkit.errors import SettingsError, TestkitError, os_errors_as
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.files.scratch import users_path, with_users_paths
 from nomad_testkit.report import causes
 from nomad_testkit.report.changes import brief, changes
 from nomad_testkit.report.closing import Closing
@@ -42,7 +41,7 @@ def write(report: RunReport, path: Path, closing: Closing | None = None) -> Path
 
     >>> write(report, Path("report.html"))  # doctest: +SKIP
     """
-    text = with_users_paths(render(report, path.absolute().parent, closing))
+    text = render(report, path.absolute().parent, closing)
     with os_errors_as(TestkitError, f"the report cannot be written to {path}"):
         replace_private(path, text, errors="replace")
     return path
@@ -277,7 +276,7 @@ def evidence_files(place: Path, folder: Path) -> Evidence:
 
 
 def _relative(path: Path, folder: Path) -> str:
-    return os.path.relpath(users_path(path), users_path(folder))
+    return os.path.relpath(path, folder)
 
 
 def _link(path: Path, folder: Path) -> str:

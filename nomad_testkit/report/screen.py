@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.report.causes import quoted_briefly, shortened
 from nomad_testkit.report.clauses import bounded, clause_lines
 from nomad_testkit.report.closing import Closing, Culprit, Objection, Remark, listed, of_example
@@ -54,7 +53,7 @@ def screen_lines(closing: Closing) -> list[str]:
 
 def as_printed(line: str) -> str:
     """Return a line with the user's paths, and with nothing that a terminal or a runner obeys."""
-    return inert(with_users_paths("".join(char if char.isprintable() else " " for char in line)))
+    return inert("".join(char if char.isprintable() else " " for char in line))
 
 
 def _known_line(caveats: Sequence[Remark]) -> list[str]:

@@ -612,25 +612,20 @@ FAULTS: dict[tuple[str, str], list[Change]] = {
     ("provision/terraform/config/roles.py", "terraform_sizes"): [
         ("role_in", "if kinds - {SERVER} and", "if False and")
     ],
-    ("files/git/frozen.py", "snapshot"): [("freeze", "if name in _COPIED_FILES:", "if False:")],
-    ("nightly/snapshot.py", "cli_review::test_a_switch_of_branches_during_a_review_hides_no_defect"): [
-        ("_working_in", "chdir(snapshot.place_of(Path.cwd()))", "chdir(Path.cwd())")
+    ("nightly/watch.py", "watch"): [
+        ("_signature", "status.st_ctime_ns", "0"),
+        ("Watch._all_changes", "self._moves() - self._reflog", "()"),
     ],
-    ("nightly/review/needs.py", "snapshot_of_a_project"): [("ProjectNeeds.of", "(is_kept and path.is_dir()) or ", "")],
-    ("nightly/review/reach.py", "snapshot_of_a_project"): [
+    ("nightly/review/reach.py", "watch"): [
         ("Reach.add", "self.add_link(file)", "pass"),
         ("Reach.add", "found.update(self._absolute_places(file, is_named))", "pass"),
     ],
-    ("files/snapshot_writes.py", "snapshot_of_a_project"): [("Writes.give_back", "self._canary.exists()", "True")],
     ("nightly/session/workers.py", "cli_nightly::test_a_project_that_could_tell_the_difference_gets_one_cluster"): [
         ("why_no_second_cluster", "why_one_cluster(*example.planned) or ", "")
     ],
     ("nightly/review/same_inputs.py", "cli_review::test_a_suite_with_the_same_inputs_has_the_bases_result"): [
         ("reusable_tests", "if why_one_cluster(*example.planned)", "if False"),
         ("spare_suites", "if not why_one_cluster(*example.planned):", "if True:"),
-    ],
-    ("nightly/steps.py", "cli_review::test_an_input_outside_of_the_snapshot_has_to_stay"): [
-        ("_run_steps", "if mode.checkout:", "if False:")
     ],
     ("provision/terraform/shared_providers.py", "shared_providers"): [
         ("Installed.fits", "not self.asked and configuration", "configuration"),

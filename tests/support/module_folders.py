@@ -9,7 +9,7 @@ import pytest
 def folder_of_the_module(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Keep the temporary folders of a module's tests in one folder.
 
-    A night's snapshot links all that is beside its checkout, and would get slower with each test that has run.
+    A review's base links all that is beside the checkout, and would get slower with each test that has run.
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(tmp_path_factory, "_basetemp", tmp_path_factory.mktemp("module"))

@@ -1,37 +1,19 @@
-"""List the files of a checkout, with those of its submodules and of the repositories that lie in it."""
+"""List the files that git tracks in a checkout, with those of its submodules."""
 
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
 from pathlib import Path
 
-from nomad_testkit.errors import TestkitError
-from nomad_testkit.files.git.command import git
+from nomad_testkit.files.git.command import SUBMODULE, Clone
 
 
-@dataclass(frozen=True)
-class Listing:
-    """The files and links that git does not ignore, relative to the checkout's top."""
-
-    tracked: set[str]
-    untracked: set[str]
-
-
-def listing_of(top: Path) -> Listing:
-    """Ask git. Raise TestkitError."""
-    found = Listing(_names(top, "--cached"), _names(top, "--others", "--exclude-standard"))
-    for name in (*found.tracked, *found.untracked):
-        if os.path.exists(f"{top}/{name}/.git") and not (top / name).is_symlink():  # noqa: PTH110 - never raises
-            try:
-                inner = listing_of(top / name)
-            except TestkitError:  # such as the copy of a submodule, without its repository
-                continue
-            found.tracked.update(f"{name}/{one}" for one in inner.tracked)
-            found.untracked.update(f"{name}/{one}" for one in inner.untracked)
+def tracked_files(top: Path) -> set[str]:
+    """Return their paths, relative to the checkout's top. Raise TestkitError."""
+    entries = Clone(top).entries()
+    found = set(entries)
+    # Unlike --recurse-submodules, this also enters a repository that .gitmodules does not list.
+    for name, (mode, _) in entries.items():
+        if mode == SUBMODULE and os.path.exists(top / name / ".git"):  # noqa: PTH110 - never raises
+            found.update(f"{name}/{inner}" for inner in tracked_files(top / name))
     return found
-
-
-def _names(top: Path, *options: str) -> set[str]:
-    names = git(top, "ls-files", "-z", *options).split("\0")[:-1]
-    return {name.removesuffix("/") for name in names}

@@ -12,7 +12,6 @@ from pathlib import Path
 
 from nomad_testkit.baseline.record import JOB_SPECS
 from nomad_testkit.bundled_suites import JOBS_TEST
-from nomad_testkit.files.scratch import users_path
 from nomad_testkit.nightly.night import Night
 from nomad_testkit.nightly.output import news, remarks
 from nomad_testkit.nightly.output.objections import noun_of, objections
@@ -80,7 +79,7 @@ def _verdict(summary: Summary, failures: Sequence[Objection]) -> tuple[str, str,
             return f"interrupted in the step {step.name}", "nothing may ship", ""
         reason = step.headline
         if step.artifacts:  # Packer's own lines follow
-            reason = _PREAMBLE_OF_PACKER.sub("", reason).replace(f"{users_path(Path.cwd())}/", "")
+            reason = _PREAMBLE_OF_PACKER.sub("", reason).replace(f"{Path.cwd()}/", "")
             reason = shortened(reason, _LONGEST_OF_PACKER)
         return f"failed in the step {step.name}", reason, ""
     is_about_jobs = night.first.plan is not None and night.first.plan.boots_default_ami

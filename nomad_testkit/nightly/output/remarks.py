@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
 from nomad_testkit.baseline.record import SUITES
-from nomad_testkit.files.scratch import shown_path
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
 from nomad_testkit.nightly.output.caveats import THE_REAL_IMAGE, caveats_of
@@ -70,7 +70,7 @@ def warnings(example: ExampleSummary) -> Iterator[Remark]:
 
 
 def _file_of(acceptance: Accepted) -> str:
-    return shown_path(acceptance.file) if acceptance.file else NAME
+    return os.path.relpath(acceptance.file) if acceptance.file else NAME
 
 
 def audit_warnings(example: ExampleRun) -> list[Mapping[str, Any]]:

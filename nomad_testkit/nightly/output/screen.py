@@ -12,7 +12,6 @@ from pathlib import Path
 from nomad_testkit.amis.inspection.difference import printable
 from nomad_testkit.bundled_suites import ROLLOUT, module_named
 from nomad_testkit.events import Progress
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.nightly.output.cause_first import cause_first
 from nomad_testkit.nightly.request import write_artifact
 from nomad_testkit.redaction import redact
@@ -130,7 +129,7 @@ class Screen:
 
     def _show(self, text: str) -> None:
         self._shown_at = time.monotonic()
-        self._terminal(inert(with_users_paths(text)))
+        self._terminal(inert(text))
 
     def _write(self, text: str) -> None:
         if not self._logs:

@@ -13,7 +13,6 @@ from nomad_testkit.downloads.source_images.mapping import source_lines
 from nomad_testkit.errors import PackerError, TestkitError, full_message, headline
 from nomad_testkit.events import JobEvent
 from nomad_testkit.files.formats import this_release
-from nomad_testkit.files.scratch import shown_path
 from nomad_testkit.nightly.night import ExampleRun, Night, Step
 from nomad_testkit.nightly.request import Places
 from nomad_testkit.nightly.revisions.build import has_stand_in
@@ -127,7 +126,7 @@ def _session_report(run: ExampleRun) -> RunReport:
         0.0,
         settings=tuple(run.project.settings.in_force()) if run.project else (),
         software={"nomad_testkit": this_release()},
-        origin=run.origin or origin(os.environ, Path.cwd()),
+        origin=origin(os.environ, Path.cwd()),
         substitutions=tuple(stored_substitutions(run.places.folder)),
     )
 
@@ -224,7 +223,7 @@ def _table(night: Night) -> list[ExampleRow]:
 def _row(example: ExampleRun, folder: Path) -> ExampleRow:
     steps = [step for step in example.steps if step.name not in ("build", "keep")]  # these are shared
     seconds = round(sum(step.seconds for step in steps), 1)
-    row = ExampleRow(example.name or folder.resolve().name, shown_path(folder), "not judged", "", seconds, "")
+    row = ExampleRow(example.name or folder.resolve().name, os.path.relpath(folder), "not judged", "", seconds, "")
     if not (example.verdict or any(step.error for step in steps)):
         return row
     found = causes(_of_first(Night(replace(example, steps=steps))).report)

@@ -19,19 +19,19 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.downloads.cache import Cache
-from nomad_testkit.files.scratch import users_path
-from nomad_testkit.nightly.editable import importing_from
 from nomad_testkit.nightly.mode import Mode
 from nomad_testkit.nightly.night import ExampleRun, Review
 from nomad_testkit.nightly.output.screen import Screen
+from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import LOG, Places, Repetition, Request
+from nomad_testkit.nightly.review.base_imports import import_paths
 from nomad_testkit.nightly.review.base_rollouts import BaseRollout
 from nomad_testkit.nightly.review.base_steps import show_sent
 from nomad_testkit.nightly.review.remembering import version_of
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
 from nomad_testkit.runs.run import state_path
-from nomad_testkit.settings import ENV_PREFIX, STARTS, Settings, every_spelling
+from nomad_testkit.settings import ENV_PREFIX, STARTS, every_spelling
 from nomad_testkit.targets.aws.account import session_for_child
 
 _GIVEN_AMIS = ("ami", "amis")
@@ -51,11 +51,12 @@ class Task:
 class BaseMode(Mode):
     """Starts from nothing, and stores its findings for the review."""
 
-    def _take_turn(self, settings: Settings) -> None:
+    def _take_turn(self, project: Project) -> Project:
         """The review holds the lock."""
+        return project
 
     def read_inputs(self) -> None:
-        """Its checkout is a copy already."""
+        """Nobody edits its checkout."""
 
     def validates(self, example: ExampleRun) -> bool:
         """The deployment validates it."""
@@ -142,8 +143,10 @@ def _task(review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, 
     environ = {name: value for name, value in os.environ.items() if name != "GITHUB_ACTIONS"}
     environ |= {f"{ENV_PREFIX}STATE": str(state_path()), f"{ENV_PREFIX}CACHE": str(Cache().root.absolute())}
     environ |= session_for_child()
-    environ["PYTHONPATH"] = os.pathsep.join(moved(environ.get("PYTHONPATH", "").split(os.pathsep)))
-    environ |= importing_from(users_path(top), checkout, environ)
+    given = filter(None, moved(environ.get("PYTHONPATH", "").split(os.pathsep)))
+    environ["PYTHONPATH"] = os.pathsep.join(dict.fromkeys([*given, *import_paths(top, checkout)]))
+    if "TMPDIR" in environ:  # it may be relative
+        environ["TMPDIR"] = tempfile.gettempdir()
     for setting in (one for one in every_spelling() if one.variable in environ):
         environ[setting.variable] = "" if setting.name in left_out else moved(environ[setting.variable])
 

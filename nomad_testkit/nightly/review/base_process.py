@@ -20,6 +20,7 @@ def main(descriptor: int, steps_descriptor: int) -> None:
     os.chdir(task.folder)
     os.environ.clear()
     os.environ.update(task.environ)
+    sys.path[:0] = filter(None, task.environ["PYTHONPATH"].split(os.pathsep))  # for the base's conftest.py
     with termination_raises(), open(steps_descriptor, "a") as steps:
         run_night(task.request, partial(print, flush=True), BaseScreen(partial(print, file=steps, flush=True)))
 

@@ -32,6 +32,14 @@ _IMPLIED = {
 _IMPORT = re.compile(r"(?m)^[ \t]*(?:from|import) \.*([\w.]+)")
 _READ_BY_FUNCTION = re.compile(r'\b(?:template)?file\w*\(\s*("[^"\n]*")')
 _READ_BY_PACKER = re.compile(r'\b(?:scripts?|sources?|playbook_files?)"?\s*[=:]\s*("[^"\n]*"|\[[^\]]*\])')
+_TARGET = r"""(?:\w+ */ *)?f?["']?(?P<target>[\w$@{}./+-]+)["']?"""
+_WRITES = (
+    rf"(?:(?<![=-])>|\btee(?: -a)? | -o | --output[= ]|\btar -?c\w*f ) *\\?{_TARGET}",
+    rf"""(?<![\w$@{{}}./+-]){_TARGET}\)*\.(?:write_text|write_bytes|touch|open\(["'][wax])""",
+    rf"""\bopen\({_TARGET}, *(?:mode=)?["'][wax]""",
+)
+"""By a shell, by pathlib, and by Python's `open`."""
+_CONSTANT = re.compile(r"""(?m)^[ \t]*(\w+) *=.*["']([\w./+-]+)["']\)?$""")
 _VARIABLE = re.compile(r"""(?:\$\{?|env(?:iron(?:\.get)?)?[ (\[,"'`]+)([A-Za-z_]\w*)""")
 
 
@@ -62,6 +70,18 @@ def absolute_paths_in(text: str, *, is_of_packer: bool) -> set[str]:
     """
     values = _READ_BY_FUNCTION.findall(text) + (_READ_BY_PACKER.findall(text) if is_of_packer else [])
     return set(re.findall(r'"(/[^"$]+)"', " ".join(values)))
+
+
+def written_in(text: str) -> set[str]:
+    """Return the base names of the files that a script or a test plainly writes by a relative path.
+
+    >>> sorted(written_in('date > out/built; date > /etc/a\\nLIST = Path("../hosts.txt")\\nLIST.write_text("")'))
+    ['built', 'hosts.txt']
+    """
+    constants = dict(_CONSTANT.findall(text))
+    targets = [found["target"] for pattern in _WRITES for found in re.finditer(pattern, text)]
+    paths = [constants.get(target.strip("${}"), target) for target in targets]
+    return {path.rpartition("/")[2] for path in paths if not path.startswith("/")}
 
 
 def variables_in(text: str) -> set[str]:

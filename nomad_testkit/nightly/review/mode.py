@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
-from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.amis.keep import last_good
@@ -37,8 +36,8 @@ from nomad_testkit.nightly.revisions.revision import Baseline, Revision
 from nomad_testkit.nightly.revisions.suite_record import suites_in
 from nomad_testkit.nightly.revisions.versions import Version, amis_for, tested_version
 from nomad_testkit.nightly.session.launcher import Tested
-from nomad_testkit.nightly.snapshot import Checkout
 from nomad_testkit.nightly.verdict import left_jobs, left_suites
+from nomad_testkit.nightly.watch import Watch
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.results.result import FAILED, STEP, Result
@@ -58,6 +57,7 @@ class ReviewMode(Mode):
     def __init__(self, night: Night, screen: Screen) -> None:
         super().__init__(night, screen)
         self._damage: dict[str, str] = {}
+        self._has_tested_base = False
 
     def begin(self) -> Project:
         """Take over the files of the last verdict, unless the command is mistyped."""
@@ -72,7 +72,7 @@ class ReviewMode(Mode):
             if not night.first.places.artifacts.exists() or not is_mistyped(self.request, self._base):
                 begin_outputs(night, self.screen)
             raise
-        self._take_turn(project.settings)
+        project = self._take_turn(project)
         begin_outputs(night, self.screen)
         shutil.rmtree(project.places.of_base / OF_ROLLOUT, ignore_errors=True)
         return project
@@ -81,16 +81,16 @@ class ReviewMode(Mode):
         """Test only the examples that have changed."""
         night = self.night
         with night.first.step("change"):
-            self.checkout = checkout = Checkout(night)
+            self._watch = Watch(night, self._began_ns)
             self._base = merge_base(Path.cwd(), self.request.base or "")  # another night may have kept this one waiting
+            assert self._watch.repository is not None  # there is a merge base
+            self._repository = self._watch.repository
             with self._reading():
-                self._repository = checkout.repository or Repository(checkout.top, [e.planned for e in night.examples])
                 change = Change.since(self._base.commit, self._repository, self.request)
             review = self._review = night.review = Review(self._base, change)
             for example in night.examples:
                 example.is_untouched = not change.touches(example.name)
             if night.touched:
-                review.base = self._base = replace(self._base, top=checkout.enter_snapshot())
                 review.version = tested_version(change.of_base, self._versions())
                 self._before_acceptances = self._review_before_acceptances()
                 review.is_judged_again = self._before_acceptances is not None
@@ -165,15 +165,14 @@ class ReviewMode(Mode):
             self._try_base(shared)
 
     def _try_base(self, amis: Mapping[str, str]) -> None:
-        review = self._review
+        review, self._has_tested_base = self._review, True
         review.no_version = run_base_night(review, self.night.first, self._check_out(), amis, self.screen)
         review.version = tested_version(review.change.of_base, self._versions())
 
     def _check_out(self, commit: str = "") -> Path:
         """Write the base, or another commit, into a new directory."""
-        base, has_settings = self._base, self._review.change.base_has_settings
-        commit = commit or base.commit
-        top = self._repository.check_out(commit, self.night.scratch(), base.top, has_own_settings=has_settings)
+        commit, has_settings = commit or self._base.commit, self._review.change.base_has_settings
+        top = self._repository.check_out(commit, self.night.scratch(), has_own_settings=has_settings)
         for name, why in self._repository.unavailable.items():
             warning = f"the base is tested without the content of {name}: {why}"
             if warning not in self.night.warnings:
@@ -274,6 +273,7 @@ class ReviewMode(Mode):
         with self._reading():
             repetition = Repetition(example.name, route, self.night.scratch() / "rollout.json")
             rollout = repeat_rollout(review, first, self._check_out(start.commit), amis, repetition, self.screen)
+        self.require_unchanged()
         if rollout.is_final:
             try:
                 stored.add(example.name, route, rollout)
@@ -282,10 +282,17 @@ class ReviewMode(Mode):
         return rollout
 
     def end(self) -> None:
-        """Read the edited files while the snapshot exists: the last screen is printed after that."""
+        """List the edited files that no difference accounts for."""
         if review := self.night.review:
             with self.night.only_warning("the edited files cannot be listed"):
                 review.also_edited = other_edits(self.night)
+
+    def discard(self) -> None:
+        """After a change, also delete the base's results: it has read the same inputs outside git."""
+        super().discard()
+        if self._has_tested_base and self._watch and self._watch.has_changed:
+            self.nights.versions.remove(self._review.change.of_base)
+            self._delete_all_but({ami.ami_id for ami in self.store.earlier})
 
     def keep(self) -> None:
         """Keep the AMIs of this review's two sides, and no configuration."""
@@ -300,11 +307,14 @@ class ReviewMode(Mode):
         if review.version:
             needed.update(review.version.amis.values())
         with night.only_warning("earlier nights are not all deleted"):
-            for folder in (self.store.configurations().folder, self.store.rows):
-                shutil.rmtree(folder, ignore_errors=True)
-            for ami in self.store.amis.every():
-                if ami.ami_id not in needed:
-                    self.store.amis.delete(ami)
+            self._delete_all_but(needed)
+
+    def _delete_all_but(self, amis: Collection[str]) -> None:
+        for folder in (self.store.configurations().folder, self.store.rows):
+            shutil.rmtree(folder, ignore_errors=True)
+        for ami in self.store.amis.every():
+            if ami.ami_id not in amis:
+                self.store.amis.delete(ami)
 
     def _reading(self) -> AbstractContextManager[None]:
         return errors_as(TestkitError, f"the working tree cannot be compared with {self._base}", OSError)

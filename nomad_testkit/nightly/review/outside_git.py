@@ -1,4 +1,4 @@
-"""The one list of a project's inputs that git does not have: for the snapshot, the fingerprint and `not compared`."""
+"""The one list of a project's inputs that git does not have: for the watch, the fingerprint and `not compared`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from nomad_testkit.nightly.review.reach import Reach, matches_of
 from nomad_testkit.nightly.revisions.untracked import files_in
 
 MOST_INPUTS = 5000
-"""A longer list is not copied or read to its end, and allows no reuse."""
+"""A longer list is not read to its end, and allows no reuse."""
 
 
 def inputs_outside_git(

@@ -9,8 +9,7 @@ from collections.abc import Iterable, Iterator
 from functools import cache, cached_property
 from pathlib import Path
 
-from nomad_testkit.files.snapshot_plan import require_shallow
-from nomad_testkit.nightly.review.mentions import absolute_paths_in, paths_in, variables_in
+from nomad_testkit.nightly.review.mentions import absolute_paths_in, paths_in, variables_in, written_in
 from nomad_testkit.nightly.revisions.untracked import is_by_product
 
 TEMPLATE, TESTS = "template", "tests"
@@ -46,11 +45,18 @@ class Reach:
         self.outside: set[Path] = set()
         """Its files, directories and globs beyond the repository."""
         self.variables: set[str] = set()
+        self.written: set[str] = set()
+        """The base names of the files that its local scripts write."""
         self._paths: set[str] = set()
         self._basenames: set[str] = set()
         """The files whose directory is computed."""
         self._read: set[tuple[Path, Path, bool]] = set()
         self._names_folder = cache(self.names)
+
+    @property
+    def files(self) -> set[Path]:
+        """The existing paths that it names, with all that is below those in the repository."""
+        return {file for file, _, _ in self._read}
 
     def names(self, name: str) -> bool:
         """Return whether it names a path of the repository, or a directory above it."""
@@ -111,7 +117,6 @@ class Reach:
             if not match.startswith(f"{self.top}/"):  # the top has every file already
                 continue
             for folder, below, files in os.walk(match):
-                require_shallow(self.top, folder)
                 below[:] = [name for name in below if name != ".git" and not is_by_product(Path(folder), name)]
                 yield from ((Path(folder, name), False) for name in sorted([*files, *below]))
 
@@ -127,6 +132,8 @@ class Reach:
         if not self.runs_here and (not is_named or text.startswith("#!") or file.suffix == ".sh"):
             return set(filter(_HAS_A_NAME, paths_in(text)))  # a host's "." is not the repository
         self.variables |= variables_in(text)
+        if self.runs_here:
+            self.written |= written_in(text)
         return paths_in(text)
 
     def _absolute_places(self, file: Path, is_named: bool) -> Iterator[str]:

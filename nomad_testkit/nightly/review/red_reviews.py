@@ -15,7 +15,6 @@ from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.files.typed_json import from_json
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.request import write_artifact
@@ -101,7 +100,7 @@ class RedReviews:
         ]
         red = RedReview(night.first.candidate.amis, _acceptances_of(night), sessions)
         private_folder(self.folder)
-        replace_private(file, with_users_paths(json.dumps(numbered(asdict(red)))))
+        replace_private(file, json.dumps(numbered(asdict(red))))
         for old in sorted(self.folder.glob("*.json"), key=lambda one: one.stat().st_mtime_ns)[:-_MOST]:
             old.unlink()
 

@@ -13,7 +13,7 @@ from nomad_testkit.results.result import STEP, Result
 
 
 def is_of_its_files(night: Night) -> bool:
-    """Return whether a night has tested just the files of its snapshot."""
+    """Return whether a night has tested just the files of its checkout."""
     project, plan = night.first.planned
     is_of_any_version = plan.given and project.has_template
     return not (is_of_any_version or any(one.is_fatal for example in night.examples for one in example.results))

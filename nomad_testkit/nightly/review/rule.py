@@ -177,8 +177,8 @@ def _ignored_paths(top: Path, ini_files: Sequence[Path]) -> re.Pattern[str]:
     patterns = []
     for text in texts:
         path = os.path.relpath(file.parent / text, top)
-        if text.startswith("!") or path.partition("/")[0] in (".", ".."):
-            expected = f"a path or glob below the repository's top, relative to {file.name} and without '!'"
+        if text.startswith(("!", "/")) or set(path.split("/")) <= {".", ".."}:
+            expected = f"a path or glob relative to {file.name}, without '!' and for less than the whole repository"
             raise SettingsError(f"{REVIEW_IGNORE} in {file.name}: found {text!r}, expected {expected}")
         patterns += [fnmatch.translate(path), fnmatch.translate(f"{path}/*")]
     return re.compile("|".join(patterns) or "$^")

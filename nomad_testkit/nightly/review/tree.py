@@ -14,20 +14,20 @@ from functools import cache, cached_property
 from itertools import islice
 from pathlib import Path
 
+from nomad_testkit.amis.packer.outputs import written_by
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.git import check_out, git
 from nomad_testkit.files.git.command import SUBMODULE, Clone, answer
-from nomad_testkit.files.git.listing import listing_of
+from nomad_testkit.files.git.listing import tracked_files
 from nomad_testkit.files.git.secret_files import list_decrypted
 from nomad_testkit.files.scratch import scratch_folder
-from nomad_testkit.files.snapshot import with_same_surroundings
-from nomad_testkit.files.snapshot_plan import require_shallow
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.review.outside_git import MOST_INPUTS, inputs_outside_git
 from nomad_testkit.nightly.review.reach import TEMPLATE
 from nomad_testkit.nightly.review.rule import Rule
+from nomad_testkit.nightly.review.surroundings import with_same_surroundings
 from nomad_testkit.nightly.revisions.untracked import is_by_product
 from nomad_testkit.provision.terraform.workspace import _left_out
 from nomad_testkit.results.acceptances import Accepted
@@ -64,12 +64,10 @@ class Repository:
     def __init__(self, top: Path, examples: Sequence[tuple[Project, Plan]]) -> None:
         self.top, self.project, self._here = top, examples[0][0], Path.cwd()
         self.index = _entries(git(top, "ls-files", "--stage", "-z"))
-        self.listing = listing_of(top)
-        for name in (*self.listing.tracked, *self.listing.untracked):
-            require_shallow(top, f"{top}/{name}")
-        self.links = [name for name in self.listing.tracked if os.path.islink(f"{top}/{name}")]  # noqa: PTH114
-        self.rule, self._own = Rule(top, examples, self.index, self.links), own_outputs(self.project)
-        if temporary := temporary_directory_in(top):
+        self.tracked = tracked_files(top)
+        links = [name for name in self.tracked if os.path.islink(f"{top}/{name}")]  # noqa: PTH114
+        self.rule, self._own = Rule(top, examples, self.index, links), own_outputs(self.project)
+        if temporary := _temporary_directory_in(top):
             self._own.append(temporary)
         self.unavailable: dict[str, str] = {}
         """The inputs that `check_out` could not write as the working tree has them, and why."""
@@ -146,7 +144,6 @@ class Repository:
             is_used = name.endswith(_GENERATED_MODULES) or not rule.run_folders.isdisjoint(path.parents)
             if not parts and (is_litter or not is_used):
                 continue
-            require_shallow(self.top, str(path))
             if path.is_file():
                 found[name] = parts
             elif path.is_dir() and path.resolve() not in self._own:
@@ -160,10 +157,11 @@ class Repository:
         ignored = {self.top / name: readers for name, readers in self.ignored.items()}
         return list(islice(inputs_outside_git(reaches, ignored, self._own), MOST_INPUTS))
 
-    def check_out(self, commit: str, folder: Path, snapshot: Path, *, has_own_settings: bool) -> Path:
-        """Write a commit into a directory, and return its top. What git does not have comes from a `snapshot`."""
-        top = with_same_surroundings(snapshot, self.top, folder / "base")
-        written = check_out(snapshot, commit, top)
+    def check_out(self, commit: str, folder: Path, *, has_own_settings: bool) -> Path:
+        """Write a commit into a directory, and return its top. What git does not have is a copy of today's."""
+        of_packer = [path for recipe in self.project.recipes.values() for path in written_by(recipe)]
+        top = with_same_surroundings(self.top, folder / "base", [*self.inputs_outside_git(), *of_packer])
+        written = check_out(self.top, commit, top)
         list_decrypted(top, written.decrypted)  # it also marks the top, with a directory .git
         for path, why in written.unavailable.items():
             name = str(path.relative_to(top))
@@ -178,7 +176,7 @@ class Repository:
             copy = top / file.relative_to(self.top)
             if copy.resolve().is_relative_to(top):  # a link of that commit may lead anywhere
                 copy.parent.mkdir(parents=True, exist_ok=True)
-                shutil.copy2(snapshot / file.relative_to(self.top), copy)
+                shutil.copy2(file, copy)
         return top
 
     @cached_property
@@ -226,7 +224,7 @@ def own_outputs(project: Project) -> list[Path]:
     return [path.resolve() for path in (*paths, project.settings.record, state_path(), Cache().root) if path]
 
 
-def temporary_directory_in(top: Path) -> Path | None:
+def _temporary_directory_in(top: Path) -> Path | None:
     """Return TMPDIR if it is below the top, as in CI jobs that keep everything in their workspace."""
     folder = Path(tempfile.gettempdir()).resolve()
     return folder if top in folder.parents else None

@@ -15,7 +15,6 @@ from nomad_testkit.amis.keep import NightlyAmi, last_good
 from nomad_testkit.baseline.record import THE_AMI, Record, read_record, write_record
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
-from nomad_testkit.files.scratch import users_path, with_users_paths
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.output.caveats import caveats_of, key_of
 from nomad_testkit.nightly.revisions.last_good import commit_of
@@ -76,8 +75,8 @@ def update_own_baseline(example: ExampleRun, progress: Progress) -> bool:
     differs = any(not fields["group"].startswith(THE_AMI) for one in verdict.results for fields in one.differences)
     if not differs and file.exists() and _outline(read_record(file)) == _outline(record):
         return False
-    write_record(record, users_path(file))
-    progress(f"wrote the baseline {with_users_paths(str(file))}; review and commit it")
+    write_record(record, file)
+    progress(f"wrote the baseline {file}; review and commit it")
     return True
 
 

@@ -15,7 +15,6 @@ from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.formats import UNREADABLE, numbered, read_facts
 from nomad_testkit.files.private import private_folder, replace_private
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.files.typed_json import from_json
 from nomad_testkit.nightly.review.fingerprint import Fingerprint
 from nomad_testkit.nightly.review.reach import TEMPLATE
@@ -74,10 +73,18 @@ class KnownVersions:
             for name, one in version.examples.items()
         }
         kind = "tested" if examples else "built"
-        file = private_folder(self.folder) / f"{kind}-{checksum(str(sorted(version.fingerprint.items())), 16)}.json"
-        replace_private(file, with_users_paths(json.dumps(numbered({**vars(version), "examples": examples}))))
+        file = self._file(kind, version.fingerprint)
+        private_folder(self.folder)
+        replace_private(file, json.dumps(numbered({**vars(version), "examples": examples})))
         for old in self._files(kind)[_MOST:]:
             old.unlink()
+
+    def remove(self, fingerprint: Fingerprint) -> None:
+        """Forget the findings of one. Raise OSError."""
+        self._file("tested", fingerprint).unlink(missing_ok=True)
+
+    def _file(self, kind: str, fingerprint: Fingerprint) -> Path:
+        return self.folder / f"{kind}-{checksum(str(sorted(fingerprint.items())), 16)}.json"
 
     def _files(self, kind: str = "") -> list[Path]:
         return sorted(self.folder.glob(f"{kind}*.json"), key=lambda file: file.stat().st_mtime_ns, reverse=True)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.examples.example import Example
-from nomad_testkit.files.scratch import shown_path
 from nomad_testkit.jobs.declaring import misfit_of, why_impossible
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
@@ -41,7 +41,7 @@ def judge_fit(cluster: Cluster, job: Json) -> Outcome | None:
             return None
     if misfit is None:
         return Outcome(NOT_JUDGED, "; ".join(impossible))
-    action = f"Correct the job. Or, if your cluster has that, set in {shown_path(example.file)}:"
+    action = f"Correct the job. Or, if your cluster has that, set in {os.path.relpath(example.file)}:"
     failures = tuple(value_of(f"no declared client has {one}", with_numbers=True) for one in misfit.missing)
     return Outcome(FAILS, str(misfit), failures=failures, remedy="\n".join([action, *misfit.lines]))
 

@@ -24,7 +24,6 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.record import read_record
 from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.errors import DeployError, ExampleError, PackerError
-from nomad_testkit.files.scratch import with_users_paths
 from nomad_testkit.nightly import preflight, steps
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.session import launcher, suites
@@ -156,6 +155,7 @@ def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
 )
 def test_the_suites_fit_the_example(ini: str, marks: str, nights: Nights) -> None:
     Path("pytest.ini").write_text(f"[pytest]\n{ini}\n")
+    Path("a.pkr.hcl").touch()
     nights.night(True)
     assert marks in nights.options
 
@@ -619,7 +619,7 @@ def test_the_repositorys_baseline_is_written_only_by_a_green_night_that_differs(
     nights.night(True)
     file.write_text(edited := file.read_text() + "\n")
     nights.night(True)
-    assert (file.read_text(), *map(with_users_paths, nights.given("--nomad-baseline"))) == (edited, str(file))
+    assert (file.read_text(), *nights.given("--nomad-baseline")) == (edited, str(file))
     nights.node_class = "db"
     nights.night(True)
     assert read_record(file).groups["clients"].sections["node"] == {"node_class": "db"}

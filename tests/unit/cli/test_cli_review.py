@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from contextlib import chdir
+from contextlib import chdir, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,10 +18,12 @@ from nomad_testkit.bundled_suites import UPGRADE
 from nomad_testkit.errors import ExampleError, TestkitError
 from nomad_testkit.files import disk_space
 from nomad_testkit.files.git import git
-from nomad_testkit.nightly import preflight
+from nomad_testkit.nightly import preflight, steps
 from nomad_testkit.nightly.review import base_night
 from nomad_testkit.nightly.review.base_night import run_task
+from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.nightly.session import suites
+from nomad_testkit.nightly.session.child import run_child
 from nomad_testkit.nightly.steps import run_night
 from nomad_testkit.plugin.baseline_hooks import STOPPED_WATCHING
 from nomad_testkit.report.model import TestRecord
@@ -188,48 +190,118 @@ def test_a_night_of_another_version_is_not_reused(nights, sessions, why):
     assert len(sessions.deployed) == 3
 
 
-def test_a_night_tests_and_names_the_commit_with_which_it_has_begun(nights, sessions):
-    tested = git(Path(), "rev-parse", "HEAD")[:7]
-    sessions.meanwhile = lambda: on_main({"infra/boot.sh": "edited"})
+def stored_files():
+    files = [file for one in ("nights", "baselines", "versions") for file in Path("state", one).rglob("*")]
+    return {file: file.read_bytes() for file in files if file.is_file() and file.suffix != ".lock"}
+
+
+def test_a_commit_during_a_night_fails_it_and_nothing_is_stored(nights, sessions):
     nights.night(True)
-    sessions.meanwhile = lambda: None
-    review({"infra/boot.sh": "second"})
-    assert (sessions.versions, nights.old_user_data) == (["first", "edited", "second"], ["edited"])
-    assert f" at commit {tested}\n" in call("nightly", "--target", "aws").stdout  # of the last good night
+    before = stored_files(), nights.amis()
+    sessions.meanwhile = lambda: on_main({"infra/boot.sh": "edited"})
+    answer = nights.lost()
+    (failure,) = answer["failures"]
+    assert failure["cause"] == "HEAD, infra/boot.sh changed during the run, so nothing is proven or stored"
+    assert (failure["accept"], answer["releasable"], (stored_files(), nights.amis())) == (None, False, before)
+    assert not Path("nomad-artifacts/amis.env").exists()
 
 
-def test_a_switch_of_branches_during_a_review_hides_no_defect(sessions):
+def test_a_switch_of_branches_during_a_review_hides_no_defect(nights, sessions):
+    def away_and_back():
+        if sessions.deployed:  # the base has been tested
+            git(Path(), "switch", "-q", "main")
+            git(Path(), "switch", "-q", "change")
+
     commit_all(Path(), then_branch="change")
+    on_main({"infra/defect": "slow", "packer/b.sh": ""})
+    sessions.meanwhile = away_and_back
+    (failure,) = review({}, exits=1)["failures"]
+    assert failure["cause"].startswith("infra/defect, packer/b.sh changed during the run")
+    assert (stored_files(), nights.amis()) == ({}, nights.others)
+
+
+def test_an_edit_stops_a_session_and_is_no_interruption(nights, sessions):
+    def edit_and_wait():
+        save({"infra/boot.sh": "edited"})
+        ended.append(run_child(["sleep", "600"]))
+
+    ended = []
+    sessions.meanwhile = edit_and_wait
+    assert nights.lost()["failures"][0]["cause"].startswith("infra/boot.sh changed")
+    assert [one.interrupted for one in ended] == [True]
+
+
+def test_an_edit_during_the_search_for_a_culprit_leaves_the_failures(nights, monkeypatch):
+    nights.night(True)
     on_main({"infra/defect": "slow"})
-    sessions.meanwhile = lambda: git(Path(), "switch", "-q", "main")
-    assert [one["cause"] for one in review({}, exits=1)["failures"]] == ["it is slow"]
-    assert not Path("infra/defect").exists()
+    before = stored_files(), nights.amis()
+    monkeypatch.setattr(steps, "investigate", lambda *_: save({"infra/defect": "mended"}))
+    causes = sorted(one["cause"].split()[0] for one in nights.lost()["failures"])
+    assert (causes, (stored_files(), nights.amis())) == (["infra/defect", "it"], before)
 
 
-def test_an_input_outside_of_the_snapshot_has_to_stay(nights, sessions, tmp_path_factory):
-    outside = tmp_path_factory.mktemp("outside") / "a.tfvars"
-    outside.write_text("")
-    sessions.meanwhile = lambda: outside.write_text("# edited")
-    (failure,) = nights.lost("--var-file", str(outside))["failures"]
-    assert ("a.tfvars changed during the run" in failure["cause"], failure["accept"]) == (True, None)
+def test_a_night_runs_in_the_checkout_and_what_it_does_there_stays(nights, monkeypatch):
+    def session(*arguments, **keywords):
+        seen.append(Path.cwd())
+        Path("terraform.tfstate").rename("backup")
+        return nights.run_session(*arguments, **keywords)
+
+    seen = []
+    save({"terraform.tfstate": "production"})
+    monkeypatch.setattr(suites, "run_session", session)
+    nights.night(True)
+    assert (seen, Path("backup").read_text()) == ([Path.cwd()], "production")
 
 
-def test_the_base_imports_its_own_editable_package_and_writes_into_the_snapshot(sessions, monkeypatch):
+def test_a_night_that_has_waited_reads_its_settings_again(nights, monkeypatch):
+    @contextmanager
+    def after_another_night(store, on_wait, **_):
+        on_wait("waiting")
+        on_main({"pytest.ini": INI.replace("= infra", "= other"), "other/main.tf": MAIN.partition("output")[0]})
+        yield
+
+    monkeypatch.setattr(Store, "locked", after_another_night)
+    nights.night(True)
+    assert list(Path("state/nights").rglob("other/main.tf"))
+
+
+@pytest.mark.parametrize("layout", ["src", "."])
+def test_the_base_imports_its_own_editable_package(sessions, monkeypatch, tmp_path_factory, layout):
     def with_its_environment(task, screen):
-        said.append(subprocess.check_output([sys.executable, "-c", "import team"], env=task.environ, cwd=task.folder))
-        (task.folder / ".." / beside.name).write_text("of the base")
-        said.append(beside.read_bytes())
+        program = f"import sys; sys.path.append({str(Path(layout).absolute())!r}); import team"
+        said.append(subprocess.check_output([sys.executable, "-P", "-c", program], env=task.environ, cwd=task.folder))
         run_base(task, screen)
 
-    said: list[bytes] = []
-    run_base, beside = base_night.run_task, Path.cwd().with_suffix(".txt")
-    beside.write_text("earlier")
+    said, run_base, site = [], base_night.run_task, tmp_path_factory.mktemp("site")
     monkeypatch.setattr(base_night, "run_task", with_its_environment)
-    monkeypatch.setenv("PYTHONPATH", "site")
-    startup = f"import sys; sys.path.append('{Path.cwd()}/src')"
-    on_main({"src/team.py": "print('base')", "site/sitecustomize.py": startup, "conftest.py": f"'../{beside.name}'"})
-    review({"src/team.py": "print('branch')"})
-    assert (said, beside.read_text()) == ([b"base\n", b"earlier"], "of the base")
+    if layout == "src":  # a .pth file
+        monkeypatch.setattr(sys, "path", [*sys.path, str(Path(layout).absolute())])
+    else:  # setuptools' finder
+        source = {"url": Path.cwd().as_uri(), "dir_info": {"editable": True}}
+        save({f"{site}/team-1.dist-info/direct_url.json": json.dumps(source)})
+        monkeypatch.setattr(sys, "path", [*(one for one in sys.path if one), str(site)])
+    on_main({f"{layout}/team.py": "print('base')"})
+    review({f"{layout}/team.py": "print('branch')"})
+    assert said == [b"base\n"]
+
+
+def test_the_base_reads_what_is_beside_the_checkout_and_nothing_is_copied_back(sessions, monkeypatch, tmp_path_factory):
+    def writing(task, screen):
+        with chdir(task.folder):
+            seen.extend(Path(name).read_text() for name in ("../inventory.txt", "../unnamed/a"))
+            save(dict.fromkeys(["../inventory.txt", "../out/manifest.json", "../new", "new"], "of the base"))
+        run_base(task, screen)
+
+    seen, run_base = [], base_night.run_task
+    monkeypatch.chdir(shutil.copytree(Path.cwd(), tmp_path_factory.mktemp("around") / "team"))
+    monkeypatch.setattr(base_night, "run_task", writing)
+    beside = {"../inventory.txt": "earlier", "../unnamed/a": "read", "../out/manifest.json": "{}"}
+    template = 'source "amazon-ebs" "a" {}\nbuild {\n sources = ["amazon-ebs.a"]\n'
+    template += ' post-processor "manifest" { output = "../out/manifest.json" }\n}'
+    on_main({**beside, "conftest.py": "'../inventory.txt'", "packer/a.pkr.hcl": template})
+    review({"infra/boot.sh": "second"})
+    assert (seen, {name: Path(name).read_text() for name in beside}) == (["earlier", "read"], beside)
+    assert not any(Path(name).exists() for name in ("../new", "new"))
 
 
 @pytest.mark.parametrize("temporary", ["", "tmp"])
@@ -246,25 +318,12 @@ def test_the_base_has_a_module_outside_the_repository_and_is_tested_again_once_t
     assert sessions.versions == ["first", "second", "second", "first", "second"]
 
 
-def test_only_the_project_is_copied_and_nothing_of_the_copy_stays(nights, sessions, monkeypatch):
-    def look(*arguments, **keywords):
-        seen.update({name: Path(name).resolve() for name in files})
-        raise ExampleError(f"{Path('infra/main.tf').absolute()} is wrong")
-
-    files = {".venv/pyvenv.cfg": "", "other/0": "", "packer/ignored.auto.tfvars": "", "infra/a.key": "swordfish"}
+def test_no_decrypted_file_is_stored(nights):
     encrypt_in_git(Path(), "*.key")
-    on_main({".gitignore": f"{FILES['.gitignore']}.venv\nother\n", **files})
-    save({f"other/{number}": "" for number in range(2001)})
-    seen: dict[str, Path] = {}
+    on_main({"infra/a.key": "swordfish"})
     nights.night(True)
-    monkeypatch.setattr(suites, "run_session", look)
-    assert f": {Path.cwd()}/infra/main.tf is wrong" in call("nightly", "--target", "aws").output
-    assert [name for name in files if seen[name] == Path(name).resolve()] == [".venv/pyvenv.cfg", "other/0"]
-    assert not seen["infra/a.key"].exists()
-    kept = [
-        file.read_bytes() for one in ("state", "nomad-artifacts") for file in Path(one).rglob("*") if file.is_file()
-    ]
-    assert not [text for text in kept if b"swordfish" in text or b"/snapshot/" in text]
+    files = [file for one in ("state", "nomad-artifacts") for file in Path(one).rglob("*") if file.is_file()]
+    assert not [file for file in files if b"swordfish" in file.read_bytes()]
 
 
 def test_a_review_that_has_run_all_suites_is_the_next_ones_base(sessions):

@@ -165,7 +165,7 @@ def test_a_branch_cannot_exempt_its_own_file(earlier):
     assert changed() == "template tests"
 
 
-@pytest.mark.parametrize("text", ["!app/agent", "/app", "."])
+@pytest.mark.parametrize("text", ["!app/agent", "/app", ".", "../.."])
 def test_a_pattern_that_cannot_work_is_refused(text):
     on_main({"pytest.ini": f"{INI}nomad_review_ignore = {text}"})
     with pytest.raises(SettingsError, match=f"nomad_review_ignore in pytest.ini: found '{text}', expected a path"):

@@ -31,10 +31,9 @@ from made_reports import (
 )
 
 from nomad_testkit.events import CheckEvent, ClusterEvent, FaultEvent
-from nomad_testkit.files import scratch
 from nomad_testkit.report.collector import PhaseFacts
 from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, TestRecord, healed
-from nomad_testkit.report.page import _deployments_first, evidence_files, leader_words, render, verdict
+from nomad_testkit.report.page import _deployments_first, leader_words, render, verdict
 from nomad_testkit.report.topology import host_names
 
 if TYPE_CHECKING:
@@ -234,9 +233,3 @@ def test_evidence_begins_with_the_failed_deployment_and_folds_its_command(tmp_pa
     failed = soup(render(report, tmp_path)).select(".failed")[0]
     assert "nomad: no leader" in words(failed.select_one("pre"))
     assert failed.select("details:not([open]) > .command")
-
-
-def test_evidence_in_a_snapshot_is_named_by_the_users_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scratch, "with_users_paths", lambda text: text.replace("/snapshot/0/", "/checkout/"))
-    found = evidence_files(tmp_path / "checkout/artifacts/run", tmp_path / "snapshot/0/artifacts")
-    assert (found.name, found.href) == ("run", "./run/")
