@@ -132,6 +132,10 @@ class NightlyAmis:
         """Store the commit of an AMI's configuration."""
         self._set_tags(ami, {COMMIT_TAG: commit})
 
+    def rename(self, ami: NightlyAmi, name: str) -> None:
+        """Hand an AMI over to the nightly run of another name."""
+        self._set_tags(ami, {NAME_TAG: name})
+
     def mark_good(self, *amis: NightlyAmi) -> None:
         """Make the AMIs of one night the last good ones; the last AMI's tag does that for all at once."""
         size = {SIZE_TAG: str(len(amis))} if len(amis) > 1 else {}

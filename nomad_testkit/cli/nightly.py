@@ -27,7 +27,9 @@ _OPTIONS = (
     settings_options(*_EXAMPLES, every_aws=False),
     template_options,
     settings_options(*JOBS, every_aws=False),
-    click.option("--name", help="The name under which AMIs are kept (default: the current directory's name)."),
+    click.option(
+        "--name", help="The name under which AMIs are kept (default: the repository, and the directory in it)."
+    ),
     click.option(
         "--suite",
         "suites",

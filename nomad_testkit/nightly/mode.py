@@ -23,6 +23,7 @@ from nomad_testkit.nightly.revisions.last_good import last_good_night
 from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.store import Store
+from nomad_testkit.nightly.revisions.takeover import amis_of_last_verdict, take_over
 from nomad_testkit.nightly.session.launcher import Tested
 from nomad_testkit.nightly.watch import Watch
 
@@ -34,6 +35,7 @@ class Mode(ABC):
         self.night, self.request, self.screen = night, night.first.request, screen
         self._watch: Watch | None = None
         self._began_ns = time.time_ns()
+        self._built_here: Collection[str] = ()
 
     @cached_property
     def store(self) -> Store:
@@ -73,10 +75,18 @@ class Mode(ABC):
         night.resources.enter_context(self.nights.locked(wait, only_reads=only_reads))
         night.may_write = may_write
         night.warnings += remove_plain_text(self.nights, settings)
+        self._built_here = amis_of_last_verdict(project.places)
         if has_waited:
             self._began_ns = time.time_ns()
             return night.first.read_project()
         return project
+
+    def take_over_earlier_nights(self) -> None:
+        """Find those that have the default name of an earlier release."""
+        if self.request.name is None:
+            project, plan = self.night.first.planned
+            warnings = take_over(self.nights.name, project.settings, plan, self._built_here, self.screen.say)
+            self.night.warnings += warnings
 
     @abstractmethod
     def read_inputs(self) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -11,13 +10,12 @@ from pathlib import Path
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.private import private_folder, replace_private
+from nomad_testkit.nightly.name import NAME, default_name
 from nomad_testkit.settings import ENV_PREFIX, Settings, table
 from nomad_testkit.settings.template_options import TEMPLATE_SETTINGS
 
 LOG = "pytest.log"
 _OF_REVIEWS = "review"
-_NAME = re.compile(r"[\w .:/=+@-]{1,128}")
-"""What the value of a tag may have in every service of AWS."""
 
 
 @dataclass(frozen=True)
@@ -72,13 +70,13 @@ class Request:
 
     def kept_name(self) -> str:
         """Return the name of what it stores. Reviews have their own, so that they change nothing of a night's."""
-        return self.night_name() if self.may_release else f"{self.night_name()} / reviews"
+        return self.night_name() if self.may_release else of_reviews(self.night_name())
 
     def night_name(self) -> str:
         """Return the name under which AMIs are kept. Raise UsageError."""
-        if self.name is not None and not _NAME.fullmatch(self.name):
+        if self.name is not None and not NAME.fullmatch(self.name):
             raise UsageError(f"--name: found {self.name!r}, expected 1 to 128 letters, digits, spaces and _.:/=+@-")
-        return self.name or "".join(_NAME.findall(Path.cwd().name))[:128] or "default"
+        return self.name or default_name(Path.cwd())
 
     def session_options(self) -> list[str]:
         """Return the options of a pytest session with these settings; reports show them to repeat a test."""
@@ -91,6 +89,11 @@ class Request:
                 values = [given] if isinstance(given, str) else given
                 options += [f"{setting.option}={value}" for value in values]
         return [*options, *self.pytest_options]
+
+
+def of_reviews(name: str) -> str:
+    """Return the name under which the reviews of a project store their AMIs."""
+    return f"{name} / reviews"
 
 
 def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:

@@ -103,6 +103,7 @@ def _preflight(night: Night, mode: Mode, screen: Screen) -> None:
         screen.step("preflight", "checking the settings and the configuration")
         first.plan = preflight(project, suites, screen.say)
         require_room(first)
+        mode.take_over_earlier_nights()
     if set(suites) != {"ami"}:  # which needs no example, and releases nothing
         night.rows = [new_row(first.request, project, line) for line in project.settings.more_examples]
     for row in night.rows:

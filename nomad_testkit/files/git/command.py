@@ -86,6 +86,11 @@ class Clone:
         entries = (entry.partition("\n") for entry in self.answer("config", "-z", *options).split("\0") if entry)
         return [(key, value if has_value else "true") for key, has_value, value in entries]
 
+    def remote_url(self) -> str:
+        """Return the URL of origin, or else of the first remote; empty if there is none."""
+        remotes = dict(self.config("--get-regexp", r"^remote\..*\.url$"))
+        return remotes.get("remote.origin.url") or next(iter(remotes.values()), "")
+
     def without_filters(self) -> list[str]:
         """Return the options that switch off all of its filters."""
         drivers = {key.rpartition(".")[0] for key, _ in self.config("--get-regexp", r"^filter\.")}

@@ -17,10 +17,9 @@ def with_fetched(clone: Clone, commit: str, scratch: Path) -> Clone:
 
     A fetch into the clone itself would change how shallow it is, and under sudo leave files of root in it.
     """
-    remotes = dict(clone.config("--get-regexp", r"^remote\..*\.url$"))
-    if not remotes:
+    url = clone.remote_url()
+    if not url:
         raise TestkitError(f"this clone does not have the commit {commit[:12]}, and has no remote")
-    url = remotes.get("remote.origin.url") or next(iter(remotes.values()))
     hashes = clone.git("rev-parse", "--show-object-format").strip()
     git(scratch, "init", "--quiet", "--bare", "--template=", f"--object-format={hashes}", "fetched")
 

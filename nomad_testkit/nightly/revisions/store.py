@@ -37,22 +37,27 @@ class Records:
     def find(self, subject: str) -> Path | None:
         """Return the file with the record of a subject."""
         of_release_0_6 = self.folder / f"{self.name}.json"
-        for file in (self._file(subject), of_release_0_6):
+        for file in (self.file_of(subject), of_release_0_6):
             if file.exists() and read_file(file).get("subject") == subject:
                 return file
         return None
 
     def write(self, record: Record, subject: str, commit: str) -> None:
         """Store the record of a subject."""
-        write_record(record, self._file(subject), subject=subject, commit=commit)
+        write_record(record, self.file_of(subject), subject=subject, commit=commit)
 
     def prune(self, subject: str, spared: Collection[Path]) -> None:
         """Delete the records of other subjects. Raise OSError."""
         for file in self.folder.glob(f"{self.name}*"):
-            if file != self._file(subject) and file.resolve() not in spared:
+            if file != self.file_of(subject) and file.resolve() not in spared:
                 file.unlink()
 
-    def _file(self, subject: str) -> Path:
+    def files(self) -> list[Path]:
+        """List all of them."""
+        return sorted(self.folder.glob(f"{self.name}*.json"))
+
+    def file_of(self, subject: str) -> Path:
+        """Return the place for the record of a subject."""
         return self.folder / f"{self.name}-{checksum(subject, 16)}.json"
 
 

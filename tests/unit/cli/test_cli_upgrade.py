@@ -28,6 +28,8 @@ output "name" { value = "a" }
 """
 VERSIONS = {"provider registry.opentofu.org/hashicorp/aws": "6.0.0"}
 BOOT = Path("infra/boot.sh")
+NAMED = ("--name", "team")
+"""For tests that replace the repository, which changes the default name."""
 
 
 def commit() -> None:
@@ -82,21 +84,21 @@ def test_the_last_good_ami_can_be_given_with_a_new_configuration(nights: Nights)
 def test_a_lost_configuration_is_red_until_that_is_accepted(nights: Nights, is_committed: bool) -> None:
     if not is_committed:
         BOOT.write_text("at a desk")
-    nights.night(True)
+    nights.night(True, *NAMED)
     shutil.rmtree("state")
     if is_committed:  # as after its history was rewritten
         shutil.rmtree(".git")
         BOOT.write_text("second")
         commit()
-    (failure,) = nights.lost()["failures"]
+    (failure,) = nights.lost(*NAMED)["failures"]
     assert "neither stored here nor in git" in failure["cause"]
     assert call("accept", "--all", "--reason", "Once.").exit_code == 0
-    assert nights.night(True)["releasable"]
+    assert nights.night(True, *NAMED)["releasable"]
 
 
 @pytest.mark.parametrize("can_fetch", [True, False])
 def test_a_shallow_clone_without_state_stays_green(nights: Nights, can_fetch: bool) -> None:
-    nights.night(True)
+    nights.night(True, *NAMED)
     BOOT.write_text("second")
     commit()
     shutil.rmtree("state")
@@ -106,7 +108,7 @@ def test_a_shallow_clone_without_state_stays_green(nights: Nights, can_fetch: bo
     if not can_fetch:  # as without credentials
         shutil.rmtree("origin.git")
     before = {file: file.read_bytes() for file in Path(".git").rglob("*") if file.is_file()}
-    notes = str(nights.night(True)["notes"])
+    notes = str(nights.night(True, *NAMED)["notes"])
     assert nights.old_user_data == (["first"] if can_fetch else [])
     assert ["the upgrade is not tested" in notes, "fetch-depth: 0" in notes] == [not can_fetch] * 2
     assert {file: file.read_bytes() for file in Path(".git").rglob("*") if file.is_file()} == before
