@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from nomad_testkit.settings import Settings
     from nomad_testkit.wait import Deadline, wait_until
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 __all__ = [
     "Address",
     "Agent",
