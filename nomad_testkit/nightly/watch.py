@@ -22,7 +22,7 @@ from nomad_testkit.nightly.watched_files import watched_files
 from nomad_testkit.words import short_list
 
 _INTERVAL = 1.0
-_PAUSE_FACTOR = 50
+_PAUSE_FACTOR = 20
 """The watch of a large checkout pauses this many times as long as a scan has taken."""
 _REMEDY = (
     "Run it again. To edit meanwhile, run it in a `git worktree`. "

@@ -15,6 +15,9 @@ from nomad_testkit.nightly.review.tree import LITTER, own_outputs
 from nomad_testkit.nightly.revisions.untracked import files_in, is_by_product
 from nomad_testkit.results.accepted_file import FOLDER, accepted_file
 
+_DEPLOYED = (".tf", ".tofu", ".tfvars", ".tfvars.json", ".hcl", ".nomad")
+"""Such a file counts whoever writes it: a Makefile that does is usually run before a night, and not by it."""
+
 
 def watched_files(
     top: Path, examples: Sequence[tuple[Project, Plan]], rule: Rule, tracked: Collection[str]
@@ -48,7 +51,7 @@ def _of_settings(project: Project) -> list[Path]:
 def _mentioned(top: Path, rule: Rule, outputs: Collection[Path]) -> Iterator[str]:
     """Yield the files that the project names, whether or not git has them, relative to the top."""
     reaches = rule.reaches.values()
-    written = {name for reach in reaches for name in reach.written}
+    written = {name for reach in reaches for name in reach.written if not name.endswith(_DEPLOYED)}
     outside = [place for file in inputs_outside_git(rule.reaches, {}, outputs) for place in (file, file.resolve())]
     for file in {*outside, *(file for reach in reaches for file in reach.files)}:
         name = os.path.relpath(file, top)

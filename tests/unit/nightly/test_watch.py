@@ -150,6 +150,11 @@ UNTRACKED = {
     "written by open": ({TEST: 'open(TOP / "build/a.txt", "w")'}, "build/a.txt", False),
     "written by a name": ({TEST: 'OUT = Path("build/a.txt")\nOUT.write_bytes(b"")'}, "build/a.txt", False),
     "written by a build": ({TEMPLATE: shell_local("date > files/built.bin")}, "packer/files/built.bin", False),
+    "a var file that a Makefile writes": (
+        {TEST: '"make"', "Makefile": "a: ; date > infra/a.auto.tfvars"},
+        "infra/a.auto.tfvars",
+        True,
+    ),
     "written on a host": ({TEMPLATE: shell_local("date > /etc/built.bin")}, "packer/files/built.bin", True),
     "listed": ({"pytest.ini": f"{INI}nomad_review_ignore = ../a.txt", TEST: '"../a.txt"'}, "../a.txt", False),
 }
