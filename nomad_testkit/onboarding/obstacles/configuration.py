@@ -198,7 +198,7 @@ def _root_scope(values: Values) -> Scope:
 
 def _check_regions(review: Review, values: Values) -> None:
     settings = values.settings
-    if values.upstream or not (values.embedded or settings.source("region") != "default"):
+    if not (values.embedded or settings.source("region") != "default"):
         return
     region = settings.region
     if wish := unmet(values.root, {**values.example.variables, **values.regions(region)}, region):
@@ -241,9 +241,8 @@ def _check_outside(review: Review, values: Values) -> None:
     for name, places in outside_of(values).items():
         if name == remote_states.TYPE:  # no consent to read production's state is suggested
             continue
-        if not values.upstream or (name == "import" and not values.embedded):
-            earlier = review.outside[name].split(", ") if name in review.outside else []
-            review.outside[name] = ", ".join(dict.fromkeys([*earlier, *places]))
+        earlier = review.outside[name].split(", ") if name in review.outside else []
+        review.outside[name] = ", ".join(dict.fromkeys([*earlier, *places]))
 
 
 def _add_lookups(review: Review, settings: Settings, found: Sequence[MissingLookup]) -> None:
