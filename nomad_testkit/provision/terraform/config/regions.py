@@ -33,12 +33,12 @@ class Wish:
 
 def preferred(example: TerraformExample, workspace: str | None = None) -> Wish | None:
     """Return what decides the region of an example if the user does not."""
-    values, upstream = dict(example.variables), has_upstream_outputs(example.configuration)
-    if upstream:  # a run replaces the defaults of these two
+    values = dict(example.variables)
+    if has_upstream_outputs(example.configuration):  # a run replaces the defaults of these two
         for name in {"region", "aws_region"} - {*example.assigned, *example.given}:
             values.pop(name, None)
     root = Module.read(example.folder, workspace=workspace)
-    return next((wish for wish in wishes(root, values) if not (upstream and wish.is_zone)), None)
+    return next(iter(wishes(root, values)), None)
 
 
 def wishes(root: Module, values: Mapping[str, Any]) -> list[Wish]:

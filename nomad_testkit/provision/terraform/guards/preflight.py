@@ -78,11 +78,7 @@ def preflight(example: Example, settings: Settings) -> None:
 def refuse(values: Values, region: str | None, *, remedy: str = _OF_EXAMPLE) -> None:
     """Raise one ExampleError with everything that the user has to set; `region` is the target's, if it is known."""
     refuse_undeclared(values.root, values.settings)
-    problems = [_missing(values, remedy), _real_states(values)]
-    if not values.upstream:
-        problems += [_other_region(values, region), _without_consent(values)]
-    elif not values.embedded:
-        problems.append(_without_consent(values, only="import"))
+    problems = [_missing(values, remedy), _real_states(values), _other_region(values, region), _without_consent(values)]
     if any(problems):
         raise ExampleError("\n".join(f"{values.example.folder}: {problem}" for problem in problems if problem))
     if values.settings.amis:
@@ -103,19 +99,13 @@ def notices(values: Values, region: str) -> Iterator[str]:
             f'warning: {selected} is not used: a run has its own state, and terraform.workspace is "{chosen}"; '
             "the setting nomad_workspace (--nomad-workspace) changes that value"
         )
-    if values.upstream and (problem := _other_region(values, region)):
-        yield f"warning: {problem}"
-    elif values.embedded:
+    if values.embedded:
         wanted = wishes(values.root, {**values.example.variables, **values.regions(region)})
         for wish in (wish for wish in wanted if not wish.is_zone and region not in wish.regions):
             yield f"warning: found {wish.found}; an embedded EC2 has one region, {region}, and refuses the others"
-    found = outside_of(values)
-    for name, places in found.items():
-        allowed = name in (values.settings.allow_outside or ())
-        remedy = "" if allowed else f"; --nomad-allow-outside {','.join(found)} confirms that this is intended"
-        if name == remote_states.TYPE:
-            remedy = f"; {remote_states.REMEDY}"
-        yield f"{'' if allowed else 'warning: '}{_listed(name, places)} can act outside the target{remedy}"
+    for name, places in outside_of(values).items():
+        remedy = f"; {remote_states.REMEDY}" if name == remote_states.TYPE else ""
+        yield f"{_listed(name, places)} can act outside the target{remedy}"
 
 
 def missing_variables(values: Values) -> list[Declared]:
@@ -130,8 +120,6 @@ def missing_variables(values: Values) -> list[Declared]:
 
 def refused_providers(values: Values) -> list[str]:
     """List the installed providers that `refuse` would not let a run start."""
-    if values.upstream:
-        return []
     installed = {path.name for path in values.root.folder.glob(".terraform/providers/*/*/*")}
     refused = outside(values.root, values.example.variables).keys() - {*(values.settings.allow_outside or ())}
     return sorted(installed & refused)
@@ -176,13 +164,12 @@ def _real_states(values: Values) -> str:
             f"found {', '.join(places)}, which on AWS would read the real state: {remote_states.KEY} applies only to "
             "the embedded target. Leave it out only for an account whose states are all for tests"
         )
-    places = [] if values.upstream else outside_of(values).get(remote_states.TYPE, [])
+    places = outside_of(values).get(remote_states.TYPE, [])
     return f"found {', '.join(places)}, whose state is outside the target; {remote_states.REMEDY}" if places else ""
 
 
-def _without_consent(values: Values, only: str = "") -> str:
-    everything = outside_of(values)
-    found = {name: places for name, places in everything.items() if only in ("", name) and name != remote_states.TYPE}
+def _without_consent(values: Values) -> str:
+    found = {name: places for name, places in outside_of(values).items() if name != remote_states.TYPE}
     allowed = values.settings.allow_outside or ()
     lines = [f"\n  - {_listed(name, places)}" for name, places in found.items() if name not in allowed]
     if not lines:

@@ -240,16 +240,26 @@ def test_consent_is_needed_for_installed_modules_too(given: Preparing) -> None:
         given(EXEC + 'module "dns" { source = "example/dns/cloudflare" }\n', allow_outside="local-exec")
 
 
+def test_what_may_act_outside_is_named(given: Preparing) -> None:
+    given(EXEC, allow_outside="local-exec")
+    assert given.said == ["local-exec (terraform_data.a) can act outside the target"]
+
+
+@pytest.mark.parametrize("target", ["embedded", "aws"])
 @pytest.mark.parametrize(
-    ("more", "options", "expected"),
+    ("main", "found"),
     [
-        ("", {"allow_outside": "local-exec"}, "local-exec (terraform_data.a) can act outside the target"),
-        (OUTPUTS, {}, "warning: local-exec (terraform_data.a) can act outside the target; --nomad-allow-outside"),
+        (EXEC, "--nomad-allow-outside local-exec"),
+        ('resource "vault_policy" "a" {}\n', "--nomad-allow-outside vault"),
+        ('resource "local_file" "a" { filename = "/etc/hosts" }\n', "--nomad-allow-outside local_file"),
+        ('import {\n  to = aws_vpc.a\n  id = "vpc-1"\n}\n', "--nomad-allow-outside import"),
+        ('data "terraform_remote_state" "a" { backend = "consul" }\n', "whose state is outside the target"),
+        ('provider "aws" { region = "eu-west-1" }\n', "--nomad-region eu-west-1"),
     ],
 )
-def test_what_may_act_outside_is_named(more: str, options: dict[str, str], expected: str, given: Preparing) -> None:
-    given(EXEC + more, **options)
-    assert [line[: len(expected)] for line in given.said] == [expected]
+def test_upstreams_outputs_lift_no_refusal(main: str, found: str, target: str, given: Preparing) -> None:
+    with pytest.raises(ExampleError, match=found):
+        given(main + OUTPUTS, target=target)
 
 
 def test_var_files_are_read_as_people_save_them_and_kept(given: Preparing, monkeypatch: pytest.MonkeyPatch) -> None:
