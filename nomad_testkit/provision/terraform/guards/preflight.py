@@ -27,6 +27,7 @@ from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.config.regions import unmet, wishes
 from nomad_testkit.provision.terraform.environment import other_workspace
 from nomad_testkit.provision.terraform.example import TerraformExample
+from nomad_testkit.provision.terraform.guards.written_files import files_outside, path_argument
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.settings import Settings
@@ -42,7 +43,6 @@ _CONTAINED = {
 }
 """Providers that act on the target, in the state or in the run's copy; `terraform` is the built-in one."""
 _USERS = ("resource", "data", "ephemeral", "action")
-_FILES = {"local_file": "filename", "local_sensitive_file": "filename", "archive_file": "output_path"}
 _GAP = r"(?:\s|/\*.*?\*/)"
 _IN_TEXT = {
     "provider": rf'(?<![\w.-])(?:{"|".join(_USERS)}|provider){_GAP}+"?([^\W_][\w-]*?)(?:_[\w-]*)?"?{_GAP}*'
@@ -206,6 +206,9 @@ def outside(root: Module, values: Mapping[str, Any]) -> dict[str, list[str]]:
         for name, place in dict.fromkeys([*_in_blocks(module, values), *_in_texts(module)]):
             if module.prefix + place not in replaced:
                 found.setdefault(name, []).append(module.prefix + place)
+    for name, place in files_outside(root, values):
+        if place not in found.setdefault(name, []):
+            found[name].append(place)
     if root.installed and any(module.unread for module in root.walk()):
         for path in root.folder.glob(".terraform/providers/*/*/*"):
             if f"{path.parent.name.replace('opentofu', 'hashicorp')}/{path.name}" not in _CONTAINED:
@@ -244,8 +247,8 @@ def _reaches_out(module: Module, block: Block, values: Mapping[str, Any]) -> boo
     type_, body = block.labels[0], block.body
     if type_ == "terraform_remote_state":
         return unquoted(str(body.get("backend"))) not in ("local", "s3")
-    if type_ in _FILES and (block.kind == "resource" or type_ == "archive_file"):
-        return any(re.match(r'"?/|.*pathexpand\(', text) for text in _texts(module, body.get(_FILES[type_]), values))
+    if argument := path_argument(block):
+        return any(re.match(r'"?/|.*pathexpand\(', text) for text in _texts(module, body.get(argument), values))
     return type_ == "aws_lambda_invocation" or (type_ == "tls_certificate" and "url" in body)
 
 

@@ -61,6 +61,26 @@ def test_arguments_decide_for_some(text: str, expected: list[str], tmp_path: Pat
 
 
 @pytest.mark.parametrize(
+    ("path", "is_outside"),
+    [
+        ('format("%s/key.pem", var.home)', True),
+        ('join("/", [var.home, "key.pem"])', True),
+        ('abspath("/etc/hosts")', True),
+        ('"${each.value}/${random_id.a.hex}"', True),
+        ('"${path.module}/${var.up}/key.pem"', True),
+        ('"${var.none}/key.pem"', True),
+        ('"${abspath(path.module)}/${random_id.a.hex}"', False),
+        ('"${aws_key_pair.a.key_name}.pem"', False),
+        ('"${path.module}/../keys/key.pem"', False),
+    ],
+)
+def test_a_computed_path_may_lead_outside(path: str, is_outside: bool, tmp_path: Path) -> None:
+    main = f'resource "local_file" "a" {{\n  for_each = {{ a = "keys", b = var.home }}\n  filename = {path}\n}}\n'
+    found = outside(Module.read(write(tmp_path, main=main)), VALUES | {"up": "../.."})
+    assert found == ({"local_file": ["local_file.a"]} if is_outside else {})
+
+
+@pytest.mark.parametrize(
     ("files", "installed", "expected"),
     [
         ({}, False, []),
