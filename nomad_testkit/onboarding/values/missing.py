@@ -100,6 +100,8 @@ def of_template(read: ReadTemplate, path: Path, only: str, settings: Settings, r
     given, how = read.values.variables, _OF_HCL if read.values.is_hcl else _OF_JSON
     unset = {name for name, value in given.items() if value is None and name not in _SET_BY_RUN}
     unset -= set() if "aws_region" in read.outline.defaults else {"region"}
+    if "host_scripts" in read.outline.defaults:  # a copy of the bundled template
+        unset.discard("allowed_ssh_cidr_blocks")
     if settings.target == "embedded":
         unset -= open_variables(read.outline, only, empty_account(settings.region)).keys()
     if read.values.is_hcl:
