@@ -22,6 +22,7 @@ from nomad_testkit.cluster.missing_rules import (
     network_acls,
     security_groups,
 )
+from nomad_testkit.cluster.narrowed_rules import written_groups
 from nomad_testkit.ec2.vpc.security_groups import Rule
 from nomad_testkit.errors import CommandFailed, HostError, NeedsAccess, did_you_mean
 from nomad_testkit.modules.ports import Port
@@ -294,8 +295,8 @@ class Cloud:
         return str(settings.get("ImageId", ""))
 
     def inbound_rules(self, host: HostFacts) -> list[tuple[str, Rule]]:
-        """List the inbound rules of a host, each with the id of its security group."""
-        groups = self._security_groups()
+        """List the inbound rules of a host as the team wrote them, each with the id of its security group."""
+        groups = written_groups(self._security_groups(), self._run_id)
         names = self.party(host).security_groups
         return [(name, rule) for name in names for rule in group_rules(groups[name], is_inbound=True)]
 

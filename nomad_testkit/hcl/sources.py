@@ -16,6 +16,7 @@ class Source(Protocol):
     """The text of one block, or of a whole file."""
 
     place: str
+    is_json: bool
 
     def keys(self) -> dict[str, str]:
         """Map the names of its attributes and blocks, dynamic ones too, to their places."""
@@ -29,7 +30,7 @@ class Source(Protocol):
     def remove(self, key: str) -> None:
         """Remove an attribute, or all blocks of a kind."""
 
-    def add(self, key: str, value: str | Mapping[str, str]) -> None:
+    def add(self, key: str, value: str | list[str] | Mapping[str, str]) -> None:
         """Add an attribute, or for a mapping a block."""
 
     def edited(self, references: Mapping[str, str]) -> str:
@@ -70,6 +71,8 @@ def json_body(text: str, name: str, *, unique: bool) -> Body:
 
 class _Native:
     """Edits replace spans of the text, so everything else stays as the user wrote it."""
+
+    is_json = False
 
     def __init__(self, name: str, text: str, tree: Any, edits: list[tuple[int, int, str]]) -> None:
         self._name, self._text, self._tree, self._edits = name, text, tree, edits
@@ -126,8 +129,8 @@ class _Native:
         for item in self._named(key):
             self._edits.append((item.meta.start_pos, item.meta.end_pos, "\n" * self._span(item).count("\n")))
 
-    def add(self, key: str, value: str | Mapping[str, str]) -> None:
-        if isinstance(value, str):
+    def add(self, key: str, value: str | list[str] | Mapping[str, str]) -> None:
+        if not isinstance(value, Mapping):
             text = f"{key} = {source_of(value)}"
         else:
             text = "\n".join([f"{key} {{", *(f"{name} = {source_of(one)}" for name, one in value.items()), "}"])
@@ -153,6 +156,8 @@ class _Native:
 
 class _Json:
     """An object in HCL's JSON syntax, or in a legacy template of Packer."""
+
+    is_json = True
 
     def __init__(self, values: dict[str, Any], name: str, path: str) -> None:
         self._values, self._name, self._path = values, name, path
@@ -195,8 +200,8 @@ class _Json:
         for one in (self._values, *self._dynamic()):
             one.pop(key, None)
 
-    def add(self, key: str, value: str | Mapping[str, str]) -> None:
-        self._values[key] = value if isinstance(value, str) else [*_flat(self._values.get(key)), dict(value)]
+    def add(self, key: str, value: str | list[str] | Mapping[str, str]) -> None:
+        self._values[key] = [*_flat(self._values.get(key)), dict(value)] if isinstance(value, Mapping) else value
 
     def edited(self, references: Mapping[str, str]) -> str:
         def replaced(match: re.Match[str]) -> str:

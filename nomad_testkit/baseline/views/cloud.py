@@ -13,6 +13,7 @@ from nomad_testkit.baseline.views.equipment import instance_facts, scaling_facts
 from nomad_testkit.baseline.views.network import Firewalls
 from nomad_testkit.baseline.views.permissions import role_facts
 from nomad_testkit.cluster.missing_rules import Party, network_acls, security_groups
+from nomad_testkit.cluster.narrowed_rules import written_groups
 from nomad_testkit.errors import DeployError
 from nomad_testkit.runs.tags import RUN_TAG, tag_value
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, code_of
@@ -21,6 +22,8 @@ from nomad_testkit.targets.base import Target, find_instances, group_of
 
 Json = Mapping[str, Any]
 
+BY_GROUPS = "examples admit groups"
+"""Is in what is `written`, if the bundled examples of the record's release admit their own groups, and not subnets."""
 INGRESS, EGRESS, BALANCERS = "ingress", "egress", "balancers"
 _NETWORK = (INGRESS, EGRESS, f"{INGRESS} of {BALANCERS}", f"{EGRESS} of {BALANCERS}")
 
@@ -30,13 +33,13 @@ def cloud_view(target: Target, run_id: str, roles: Mapping[str, tuple[str, ...]]
     filters = {f"tag:{RUN_TAG}": [run_id], "instance-state-name": ["pending", "running"]}
     with aws_errors_as(DeployError, f"the instances of {run_id} cannot be listed"):
         instances = list(find_instances(target.client("ec2"), filters).values())
-    reader = _Reader(target, instances, general)
+    reader = _Reader(target, run_id, instances, general)
     return {name: reader.group(name, roles.get(name, ())) for name in reader.firsts}
 
 
 class _Reader:
-    def __init__(self, target: Target, instances: Sequence[Json], general: General) -> None:
-        self._client, self._general = target.client, general
+    def __init__(self, target: Target, run_id: str, instances: Sequence[Json], general: General) -> None:
+        self._client, self._run_id, self._general = target.client, run_id, general
         # The same host of each group in every deployment, as far as they can be told apart.
         in_order = sorted(instances, key=_position, reverse=True)
         self.firsts = {group_of(one): one for one in in_order if group_of(one)}
@@ -70,7 +73,7 @@ class _Reader:
             sections[BALANCERS] = fronts.facts
         with reading(*_NETWORK):
             sections |= self._network(name, fronts)
-        return Group(sections, roles=roles, unseen=unseen)
+        return Group(sections, roles=roles, unseen=unseen, written={BY_GROUPS: {}})
 
     def _scaling_group(self, instance: Json) -> Json | None:
         name = tag_value(instance["Tags"], "aws:autoscaling:groupName")
@@ -82,7 +85,7 @@ class _Reader:
         parties = {"": hosts[name]}
         if fronts.security_groups:
             parties[f" of {BALANCERS}"] = Party(BALANCERS, hosts[name].address, tuple(fronts.security_groups))
-        groups = security_groups(ec2, parties.values())
+        groups = written_groups(security_groups(ec2, parties.values()), self._run_id)
         lists = {one: _prefix_list(ec2, one) for one in _prefix_lists_in(groups.values())}
         walls = Firewalls(groups, network_acls(ec2, parties.values()), lists, hosts, self._passing, self._general)
         return {

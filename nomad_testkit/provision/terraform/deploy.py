@@ -47,6 +47,8 @@ from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
 from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
 from nomad_testkit.provision.terraform.hosts.groups import Group
+from nomad_testkit.provision.terraform.inbound.files import remove_files
+from nomad_testkit.provision.terraform.inbound.narrowing import narrowed_plan, record_narrowed
 from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs, stand_in_line
 from nomad_testkit.provision.terraform.overrides import write_override
 from nomad_testkit.provision.terraform.planned import strings_in
@@ -170,18 +172,19 @@ def _apply_stages(
             if targets:
                 context.progress(f"applying {', '.join(targets)} first")
             if targets or in_account:
-                plan = saved_plan(workspace, runner, workspace.folder / PLAN, deadline, targets) or {}
+                planning = partial(saved_plan, workspace, runner, workspace.folder / PLAN, deadline, targets)
+                plan, replacements = narrowed_plan(workspace, context, planning)
                 if targets:
                     refuse_unplanned(plan, context.settings)
                 if in_account:
-                    guard_plan(
-                        plan, workspace, example, context, workspace.state(runner), applied=first if number else ()
-                    )
+                    state, applied = workspace.state(runner), first if number else ()
+                    guard_plan(plan, workspace, example, context, state, applied=applied, replacements=replacements)
             if not number:
                 run.journal.record(KIND, str(workspace.directory), tool=str(runner.tool.path))
             if targets or in_account:
                 with state_kept(workspace, context):
                     apply_plan(workspace, runner, deadline, progress)
+                record_narrowed(run, replacements, workspace.state(runner))
                 judge_apply(workspace, runner, run, target, context.progress)
             else:
                 whole = partial(workspace.apply, runner, deadline=deadline, progress=progress)
@@ -259,6 +262,7 @@ def destroy_terraform(run: Run, *, target: Target, progress: Progress, down: str
         tool = find_tool(None, workspace.directory)
     if not is_real_account(target) and made_by_terraform(run.folder):  # earlier releases applied it without the guard
         guard_proxy(workspace.directory)
+    remove_files(workspace)  # another machine may download the modules anew, without their part of these
     with running_again(workspace, run.run_id, target, {}, tool) as runner:
         deadline = Deadline.after(DESTROY_SECONDS)
         if (workspace.directory / STATE).exists() and run.description().get("restored"):

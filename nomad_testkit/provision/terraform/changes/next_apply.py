@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -62,6 +63,8 @@ from nomad_testkit.provision.terraform.guards.adopted import judge_apply
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
 from nomad_testkit.provision.terraform.guards.plan import guard_plan, inherit_adopted
 from nomad_testkit.provision.terraform.hosts.groups import Group
+from nomad_testkit.provision.terraform.inbound.files import Replacement
+from nomad_testkit.provision.terraform.inbound.narrowing import narrowed_plan, record_narrowed
 from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER
@@ -172,6 +175,8 @@ class NextApply:
     _needs_key_pair: bool = False
     _names: dict[str, str] = field(default_factory=dict)
     """The name of each group, by its address in the configuration."""
+    _replacements: Sequence[Replacement] = ()
+    """How the inbound rules of the last plan were narrowed."""
     _is_staged: bool = False
     """Whether the first plan has only the resources of the setting `apply_first`, so that a second one follows."""
 
@@ -229,7 +234,15 @@ class NextApply:
         listed = ", ".join(f"{change.action} {change.address}" for change in changes)
         self.context.progress(f"the plan of {self.folder}: {listed or 'no changes'}")
         if is_real_account(self.context.target):
-            guard_plan(plan, self._workspace, self.example, self.context, self.state, applied=applied)
+            guard_plan(
+                plan,
+                self._workspace,
+                self.example,
+                self.context,
+                self.state,
+                applied=applied,
+                replacements=self._replacements,
+            )
             inherit_adopted(self._workspace, self.earlier)
         self.on_plan(plan)
         self._guard_quorum(plan, applied)
@@ -254,6 +267,7 @@ class NextApply:
                         with step(self.cluster, f"apply {self.folder.name}"), watch.in_background():
                             self._apply_stages(runner)
                     state = workspace.state(runner)
+                record_narrowed(context.run, self._replacements, state)
                 if self._may_look_up_other_images:
                     report_stand_in(workspace, context.target, context.run.run_id, context.progress)
                 if not settles:
@@ -301,15 +315,15 @@ class NextApply:
                 unfinished(run).unlink()
 
     def _plan(self, runner: Runner, targets: Sequence[str] = (), options: Sequence[str] = ()) -> dict[str, Any]:
+        workspace = self._workspace
+        planning = partial(saved_plan, workspace, runner, workspace.folder / PLAN, self.deadline, targets, options)
         try:
-            return (
-                saved_plan(self._workspace, runner, self._workspace.folder / PLAN, self.deadline, targets, options)
-                or {}
-            )
+            plan, self._replacements = narrowed_plan(workspace, self.context, planning)
         except TerraformError as error:
             if not is_real_account(self.context.target) and runner.failures:
                 explain_failure(error, runner, self.example, self.context.settings)
             raise
+        return plan
 
     def _apply_stages(self, runner: Runner) -> None:
         self._apply_saved_plan(runner)

@@ -97,6 +97,8 @@ def result_of(function: str, arguments: list[Any]) -> Any:
         return Items(OneOf(tuple(map(any_item, arguments))))
     if function == "slice":
         return Items(any_item(first))
+    if function == "formatlist":
+        return Items(result_of("format", list(map(_item_or_text, arguments))))
     if function == "zipmap":
         return Items(any_item(arguments[1]))
     if function == "flatten":
@@ -106,6 +108,10 @@ def result_of(function: str, arguments: list[Any]) -> Any:
     if function in ("coalesce", "tostring", "sensitive", "nonsensitive"):
         return OneOf(tuple(arguments))
     return Opaque(tuple(_parts_kept(function, arguments)))
+
+
+def _item_or_text(value: Any) -> Any:
+    return any_item(value) if isinstance(value, list | Items) else value
 
 
 def _parts_kept(function: str, arguments: list[Any]) -> list[Any]:

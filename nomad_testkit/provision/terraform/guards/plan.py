@@ -13,6 +13,7 @@ from nomad_testkit.errors import DeployError, ExampleError
 from nomad_testkit.files.private import write_private
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import unquoted
+from nomad_testkit.provision.admission import REMEDY
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.join_tags import JoinTag
 from nomad_testkit.provision.tag_in_use import AUTO_JOIN, bearers_of, others_bearing
@@ -25,13 +26,16 @@ from nomad_testkit.provision.terraform.guards.auto_join import planned_joins, te
 from nomad_testkit.provision.terraform.guards.listings import LISTINGS
 from nomad_testkit.provision.terraform.guards.ownership import Lookup, Objection, Ownership
 from nomad_testkit.provision.terraform.guards.resource_types import PROTECTIONS
+from nomad_testkit.provision.terraform.inbound.files import Replacement
+from nomad_testkit.provision.terraform.inbound.guard import InboundGuard
+from nomad_testkit.provision.terraform.inbound.rules import PlannedInbound
 from nomad_testkit.provision.terraform.messages import Output
 from nomad_testkit.provision.terraform.overrides import write_override
 from nomad_testkit.provision.terraform.planned import Planned
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.targets.aws import account
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error
 
 _ADOPTED = "adopted.json"
 """In a workspace's folder: the blocks that were allowed though they may not be the run's. Only a judged one has it."""
@@ -61,16 +65,22 @@ def guard_plan(
     state: State,
     *,
     applied: Sequence[str] = (),
+    replacements: Sequence[Replacement] = (),
 ) -> None:
     """Raise one ExampleError with everything in a plan that lacks consent, and report what has it.
 
     Record what the account has of the planned types, for `adopted`. `state` is that of the earlier applies, and
-    `applied` are the addresses of an earlier stage in this workspace, whose plan was judged too.
+    `applied` are the addresses of an earlier stage in this workspace, whose plan was judged too. `replacements` are
+    those of `narrowed_plan`.
     """
     judge = _Judge(plan, workspace, example, context, Existing.before_apply(context.run, state))
     allowed, hide = set(context.settings.allow_outside or ()), Output(workspace.secrets).hide
     refusals = list(dict.fromkeys(judge.refusals()))
-    if refused := [one for one in refusals if allowed.isdisjoint(one.consents)]:
+    refused = [one for one in refusals if allowed.isdisjoint(one.consents)]
+    openings = judge.openings(replacements)
+    if not context.settings.aws_allow_anywhere:
+        refused += openings
+    if refused:
         lines = "".join(f"\n  - {one.what}: {one.objection.reason}; {one.objection.remedy}" for one in refused)
         names = ",".join(sorted({*allowed, *(name for one in refused for name in one.consents[:1])}))
         consent = ""
@@ -81,7 +91,7 @@ def guard_plan(
             + applied_so_far(applied)
             + consent
         )
-    for one in refusals:
+    for one in (*refusals, *openings):
         context.progress(hide(f"allowed: {one.what}: {one.objection.reason}"))
     owner = judge.ownership
     adopted = {one.block for one in owner.planned if one.is_managed and owner.objections(one)}
@@ -165,6 +175,13 @@ class _Judge:
             objection = Objection("an action can change any resource", "remove its action_trigger")
             yield Refusal(action["address"], objection, ("action",))
         yield from self._joins()
+
+    def openings(self, replacements: Sequence[Replacement]) -> list[Refusal]:
+        """List what may let strangers in; the setting `aws_allow_anywhere` is the consent."""
+        guard = InboundGuard(PlannedInbound(self.plan, self.root, self.target), replacements)
+        with aws_errors_as(DeployError, f"the networks of {self.example.folder} cannot be read"):
+            found = [Refusal(resource.block, Objection(reason, REMEDY)) for resource, reason in guard.reasons()]
+        return list(dict.fromkeys(found))
 
     def _list_account(self) -> Iterator[Refusal]:
         """Record what exists of each type that the plan creates; refuse one for which AWS does not say."""

@@ -83,7 +83,7 @@ class Tracer:
                 scope = scope.called(step.labels[0], step.key)
             block = scope.block(last.kind, *last.labels)
             trace.value = scope.of_instance(block, last.key).argument(block, path.split("."))
-        except (UnknownError, RecursionError):
+        except (UnknownError, RecursionError, *INVALID):
             trace.value = scope.unreadable()
         return trace
 
@@ -140,10 +140,11 @@ class _Scope(Evaluator):
     def argument(self, block: Block, path: list[str]) -> Any:
         name, *rest = path
         if not rest:
-            return self.value(block.body.get(name))
+            return self.value(block.body.get(name, block.body.get(f'"{name}"')))  # an object may quote its keys
         found = [self.argument(nested, rest) for nested in block.nested(name)]
-        if isinstance(block.body.get(name), str):  # blocks that are assigned like an attribute
-            found.append(self.splat(self.value(block.body[name]), rest))
+        written = block.body.get(name)
+        assigned = written if isinstance(written, list) else [written]  # blocks that are assigned like an attribute
+        found += [self.splat(self.value(item), rest) for item in assigned if isinstance(item, str)]
         for dynamic in block.dynamic(name):
             iterator = unquoted(str(dynamic.body.get("iterator", name)))
             for key, item in _pairs(self.value(dynamic.body.get("for_each"))):

@@ -20,6 +20,7 @@ from nomad_testkit.provision.terraform.config.interface import published_modules
 from nomad_testkit.provision.terraform.config.module_tree import Module, source_files
 from nomad_testkit.provision.terraform.copy.home_keys import PUBLIC_KEY
 from nomad_testkit.provision.terraform.deploy import running_again
+from nomad_testkit.provision.terraform.inbound.narrowing import written_state
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.rendered.attributes import Attributes
 from nomad_testkit.provision.terraform.rendered.generated import Generated
@@ -56,7 +57,7 @@ def rendered(run: Run, target: Target) -> Rendered | None:
         return None
     modules = workspace.modules()
     with running_again(workspace, run.run_id, target, {}) as runner:
-        state = workspace.state(runner)
+        state = written_state(workspace.state(runner), run)
         outputs = _outputs_of_modules(workspace, modules, runner)
     own = [str(workspace.directory), *(block for block in target.inbound_cidrs if block.endswith("/32"))]
     if (key := workspace.folder / PUBLIC_KEY).exists():

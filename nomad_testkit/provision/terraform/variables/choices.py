@@ -47,6 +47,7 @@ def choices_of(example: TerraformExample, settings: Settings) -> dict[str, Any]:
         "region_is_set": settings.source("region") != "default",
         "ssh_user": settings.var.get("ssh_user"),
         "aws_jump_host": settings.aws_jump_host,
+        "aws_allow_anywhere": settings.aws_allow_anywhere,
     }
 
 
@@ -83,6 +84,7 @@ def next_settings(
         remote_states=tuple(RootLine(name, Path(path)) for name, path in chosen.get("remote_states", {}).items()),
         var={"ssh_user": chosen["ssh_user"]} if chosen["ssh_user"] else {},
         aws_jump_host=chosen["aws_jump_host"],
+        aws_allow_anywhere=chosen.get("aws_allow_anywhere", False),
         sources={"region": "the first apply"} if chosen["region_is_set"] else {},
     )
 
