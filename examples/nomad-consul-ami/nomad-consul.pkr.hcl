@@ -38,8 +38,7 @@ variable "architecture" {
 
 variable "allowed_ssh_cidr_blocks" {
   type        = list(string)
-  default     = ["0.0.0.0/0"]
-  description = "The blocks that Packer connects from, let in for the time of the build."
+  description = "The blocks that Packer connects from, such as 192.0.2.7/32; they may use SSH during the build."
 }
 
 variable "tags" {

@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 
 from nomad_testkit.amis.packer.ansible import set_user
 from nomad_testkit.amis.packer.choice import Choice
+from nomad_testkit.amis.packer.guard import refuse
+from nomad_testkit.amis.packer.inbound import BuildInbound
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.private_copy import drop_plugins, written
 from nomad_testkit.amis.packer.program import Template
@@ -38,6 +40,22 @@ class Adapted:
         drop_plugins(outline, choice.built_in)
         set_user(outline, ansible_user)
         return cls(outline if lines or choice.built_in or ansible_user else None, tuple(lines))
+
+    @classmethod
+    def in_account(
+        cls, template: Template, choice: Choice, target: Target, ansible_user: str, *, allow_anywhere: bool
+    ) -> Adapted:
+        """Work out the changes in an account, where even this consent opens no port. Raise UsageError."""
+        outline = Outline.read(template.argument(choice.binary.version))
+        inbound = BuildInbound.of(outline, template.only, outline.values(template), target, {})
+        if not allow_anywhere:
+            refuse(template.path, inbound.refusals, ())
+        if outline.unread:
+            return cls.of(template, choice, ansible_user=ansible_user)
+        inbound.write(outline)
+        drop_plugins(outline, choice.built_in)
+        set_user(outline, ansible_user)
+        return cls(outline, tuple(inbound.substitutions))
 
     @contextmanager
     def copy(self, template: Template, tags: Mapping[str, str] | None = None) -> Iterator[Template]:

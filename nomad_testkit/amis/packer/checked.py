@@ -9,6 +9,7 @@ from typing import Any
 
 from nomad_testkit.amis.packer import guard
 from nomad_testkit.amis.packer.guard import AMI_BUILDERS, WITHHELD, Refusal
+from nomad_testkit.amis.packer.inbound import BuildInbound
 from nomad_testkit.amis.packer.outline import Build, Outline
 from nomad_testkit.amis.packer.placement import Placement, placement
 from nomad_testkit.amis.packer.private_copy import Changes, private_copy
@@ -45,10 +46,18 @@ class Checked:
     ansible_user: str = ""
     placements: Mapping[int, Placement] = field(default_factory=dict)
     """By its index in the outline, the network of each build that names none."""
+    inbound: BuildInbound = field(default_factory=BuildInbound)
 
     @classmethod
     def of(
-        cls, outline: Outline, template: Template, version: tuple[int, ...], target: Target, allowed: Collection[str]
+        cls,
+        outline: Outline,
+        template: Template,
+        version: tuple[int, ...],
+        target: Target,
+        allowed: Collection[str],
+        *,
+        allow_anywhere: bool = False,
     ) -> Checked:
         """Judge a template with its values. Raise UsageError with all refusals."""
         values = outline.values(template)
@@ -58,20 +67,29 @@ class Checked:
         # With consent to other credentials, a group of this account may be of no use.
         own = [one for one in builds if not any(key in allowed and key in one.keys() for key in guard.ACCESS)]  # noqa: SIM118
         placements = _placements(outline, own, values, target)
+        networks = {index: placed.settings for index, placed in placements.items()}
+        inbound = BuildInbound.of(outline, template.only, values, target, networks)
+        if not allow_anywhere:
+            found += inbound.refusals
         for build in own if version < FIRST_THAT_TAGS else ():
-            group = group_for(build, values) if build.type == guard.EBS else None
+            index = next(index for index, other in enumerate(outline.builds) if other is build)
+            group = group_for(build, values, inbound.blocks[index]) if build.type == guard.EBS else None
             if isinstance(group, Refusal):
                 found.append(group)
             elif group:
-                placed = next((one for index, one in placements.items() if outline.builds[index] is build), None)
+                placed = placements.get(index)
                 groups[build.names[0]] = replace(group, vpc_id=placed.settings["vpc_id"]) if placed else group
         guard.refuse(template.path, found, allowed)
         keys = {key for build in builds if build.type in AMI_BUILDERS for key in build.keys()}  # noqa: SIM118
         withheld = {WITHHELD[key] for key in keys & WITHHELD.keys()} - {*allowed}
         regions = {name for build in builds for name in values.texts(build.value("ami_regions"))} - {UNKNOWN}
-        return cls(
-            outline, target, allowed, groups, tuple(sorted(withheld)), tuple(sorted(regions)), placements=placements
-        )
+        checked = cls(outline, target, allowed, groups, tuple(sorted(withheld)), tuple(sorted(regions)))
+        return replace(checked, placements=placements, inbound=inbound)
+
+    @property
+    def substitutions(self) -> Sequence[str]:
+        """The lines about what the copy narrows."""
+        return self.inbound.substitutions
 
     @contextmanager
     def copy(self, template: Template, tags: Mapping[str, str] | None = None) -> Iterator[Template]:
@@ -87,7 +105,8 @@ class Checked:
             changes = Changes(
                 run_id, tags, target.region, target.endpoint_url, self.allowed, groups, self.built_in, self.ansible_user
             )
-            changes = replace(changes, networks={index: one.settings for index, one in self.placements.items()})
+            networks = {index: one.settings for index, one in self.placements.items()}
+            changes = replace(changes, networks=networks, inbound=self.inbound)
             yield replace(template, path=stack.enter_context(private_copy(self.outline.argument, changes)))
 
 
@@ -114,7 +133,7 @@ class Group:
     cidrs: tuple[str, ...]
 
 
-def group_for(build: Build, values: Values) -> Group | Refusal | None:
+def group_for(build: Build, values: Values, cidrs: Sequence[str]) -> Group | Refusal | None:
     """Return the group that a build needs, or a refusal if only Packer can tell; None if it has an existing one."""
 
     def texts(key: str) -> list[str]:
@@ -122,13 +141,13 @@ def group_for(build: Build, values: Values) -> Group | Refusal | None:
 
     if any(map(texts, _OWN)):
         return None
-    vpc, subnet, port, cidrs = map(texts, ("vpc_id", "subnet_id", "ssh_port", "temporary_security_group_source_cidrs"))
+    vpc, subnet, port = map(texts, ("vpc_id", "subnet_id", "ssh_port"))
     is_found = not (vpc or subnet) and (texts("vpc_filter") or texts("subnet_filter"))
     is_ssh = texts("communicator") in ([], ["ssh"], ["none"]) and all(map(str.isdecimal, port))
-    if is_found or not is_ssh or UNKNOWN in (*(vpc or subnet), *cidrs):
+    if is_found or not is_ssh or UNKNOWN in (vpc or subnet):
         return Refusal(
             build.blocks[0].place,
-            "this Packer does not tag its temporary security group, and the VPC, port or sources for a replacement are "
+            "this Packer does not tag its temporary security group, and the VPC or port for a replacement is "
             "computed; use Packer 1.8 or newer, or set security_group_id",
             "untagged-security-group",
         )
@@ -146,7 +165,7 @@ def created(group: Group, name: str, tags: Mapping[str, str], target: Target) ->
             VpcId=_vpc(ec2, group),
             TagSpecifications=[{"ResourceType": "security-group", "Tags": tag_list(tags)}],
         )["GroupId"]
-        ranges = [{"CidrIp": cidr} for cidr in dict.fromkeys(group.cidrs or target.inbound_cidrs)]
+        ranges = [{"CidrIp": cidr} for cidr in group.cidrs]
         rule = {"IpProtocol": "tcp", "FromPort": group.port, "ToPort": group.port, "IpRanges": ranges}
         patiently(lambda: ec2.authorize_security_group_ingress(GroupId=made, IpPermissions=[rule]))
     yield made

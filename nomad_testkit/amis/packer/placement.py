@@ -15,7 +15,7 @@ from nomad_testkit.targets.aws.target import AwsTarget
 from nomad_testkit.targets.base import default_network, offering
 from nomad_testkit.targets.network import Network
 
-_PUBLIC = "associate_public_ip_address"
+PUBLIC = "associate_public_ip_address"
 _ZONE = "availability_zone"
 _DETOURS = ("ssh_bastion_host", "ssh_proxy_host")
 
@@ -39,10 +39,9 @@ def placement(build: Build, values: Values, target: AwsTarget) -> Placement | No
     if any(map(texts, ("subnet_id", "subnet_filter", "vpc_filter", "security_group_filter"))):
         return None
     ec2 = target.client("ec2")
-    interface = texts("ssh_interface")
-    has_own_way = any(map(texts, _DETOURS)) or bool(interface and not interface[0].startswith("public_"))
-    address = values.of(build.value(_PUBLIC))
-    network = target.network(public=not has_own_way and address not in (False, "false"))
+    is_direct = not has_own_way(build, values)
+    address = values.of(build.value(PUBLIC))
+    network = target.network(public=is_direct and address not in (False, "false"))
     # A security group belongs to one VPC.
     vpcs = {*texts("vpc_id"), *_vpcs_of([*texts("security_group_id"), *texts("security_group_ids")], target)}
     if vpcs - {network.vpc_id}:
@@ -50,7 +49,7 @@ def placement(build: Build, values: Values, target: AwsTarget) -> Placement | No
 
     types = [name for name in (*texts("instance_type"), *texts("spot_instance_types")[:1]) if name != UNKNOWN]
     network, lines = offering(ec2, network, types or [INSTANCE_TYPES["x86_64"]]), []
-    is_unreachable = not has_own_way and target.reach(network.subnets[0]).is_closed
+    is_unreachable = is_direct and target.reach(network.subnets[0]).is_closed
     if is_unreachable and target.has_jump_host and not vpcs and (default := _default(target)):
         lines.append(f"{network.vpc_id} has no public subnet, and Packer does not use the jump host")
         network, is_unreachable = offering(ec2, default, types), False
@@ -61,15 +60,22 @@ def placement(build: Build, values: Values, target: AwsTarget) -> Placement | No
         lines[-1] += f", since no subnet fits the template's {_ZONE}"
 
     if target.reach(subnet) is Reach.PRIVATE:
-        settings[_PUBLIC] = "false"  # Packer would wait for SSH at that address
+        settings[PUBLIC] = "false"  # Packer would wait for SSH at that address
     elif address in (None, ""):
-        settings[_PUBLIC] = "true"  # as in a default VPC
+        settings[PUBLIC] = "true"  # as in a default VPC
     if is_unreachable:
         lines.append(
             f"{subnet.subnet_id} is not public, so Packer may wait for SSH in vain: set ssh_bastion_host in the "
             "template, or choose a VPC with a route to an internet gateway (--nomad-aws-vpc)"
         )
     return Placement(settings, tuple(lines))
+
+
+def has_own_way(build: Build, values: Values) -> bool:
+    """Return whether Packer connects through another host, or to another address than the public one."""
+    interface = values.texts(build.value("ssh_interface"))
+    has_detour = any(values.texts(build.value(key)) for key in _DETOURS)
+    return has_detour or bool(interface and not interface[0].startswith("public_"))
 
 
 def _vpcs_of(groups: list[str], target: AwsTarget) -> set[str]:

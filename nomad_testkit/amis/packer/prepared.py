@@ -75,16 +75,22 @@ class Prepared:
             report_age(settings, progress)
         unnamed = inputs.filled("", host_scripts()[0].parent, settings, target, agents)
         ansible = Ansible.of(outline, unnamed)
+        anywhere = settings.aws_allow_anywhere
         if not is_guarded:
             _require(ansible)
             choice = choice or get_packer()
-            return cls(choice, inputs, agents, unnamed, Adapted.of(unnamed, choice, embedded, ansible.user), ansible)
+            if is_real_account(target):
+                adapted = Adapted.in_account(unnamed, choice, target, ansible.user, allow_anywhere=anywhere)
+            else:
+                adapted = Adapted.of(unnamed, choice, embedded, ansible.user)
+            return cls(choice, inputs, agents, unnamed, adapted, ansible)
         # The guard comes first, since choosing a Packer installs and runs the template's plugins.
-        Checked.of(outline, unnamed, FIRST_THAT_TAGS, target, allowed)
+        Checked.of(outline, unnamed, FIRST_THAT_TAGS, target, allowed, allow_anywhere=anywhere)
         _require(ansible)
         choice = get_packer()
         version = choice.binary.version
-        checked = Checked.of(Outline.read(given.argument(version)), unnamed, version, target, allowed)
+        outline = Outline.read(given.argument(version))
+        checked = Checked.of(outline, unnamed, version, target, allowed, allow_anywhere=anywhere)
         checked = replace(checked, built_in=choice.built_in, ansible_user=ansible.user)
         return cls(choice, inputs, agents, unnamed, checked, ansible)
 
@@ -98,7 +104,7 @@ class Prepared:
         return [
             *self.choice.substitutions(),
             *self.ansible.substitutions(),
-            *(self.changes.substitutions if isinstance(self.changes, Adapted) else ()),
+            *self.changes.substitutions,
         ]
 
     def login(self) -> str:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from nomad_testkit.amis.packer.ansible import set_user
 from nomad_testkit.amis.packer.guard import ACCESS, AMI_BUILDERS, AS_IT_IS, WITHHELD, is_outside
+from nomad_testkit.amis.packer.inbound import CIDRS, BuildInbound
 from nomad_testkit.amis.packer.needs import required_plugins
 from nomad_testkit.amis.packer.outline import Build, Outline
 from nomad_testkit.errors import PackerError
@@ -38,6 +39,7 @@ class Changes:
     """The user for Ansible provisioners that have none."""
     networks: Mapping[int, Mapping[str, str]] = field(default_factory=dict)
     """By the index of a build in its outline, the settings that put it into the target's network."""
+    inbound: BuildInbound = field(default_factory=BuildInbound)
 
     def removes(self, build: Build, key: str) -> bool:
         """Return whether the copy lacks one of the user's settings."""
@@ -77,6 +79,7 @@ def private_copy(argument: Path, changes: Changes) -> Iterator[Path]:
     outline = Outline.read(argument)
     _edit(outline, changes)
     _place(outline, changes)
+    changes.inbound.write(outline)
     drop_plugins(outline, changes.built_in)
     set_user(outline, changes.ansible_user)
     with written(outline) as copy:
@@ -174,6 +177,9 @@ def _unlike(copy: Outline, changes: Changes, builds: int) -> Iterator[str]:
     for index, settings in changes.networks.items():
         build = copy.builds[index]
         yield from (f"{key} of {build.names[0]}" for key, value in settings.items() if build.value(key) != value)
+    for build, blocks in changes.inbound.by_source(copy):
+        if build.value(CIDRS) != blocks:
+            yield f"{CIDRS} of {build.names[0]}"
     for build, number in _numbered(copy):
         own, tags = changes.settings(build, number), dict(changes.tag_blocks(build))
         kept = [key for key in build.keys() if changes.removes(build, key) and key not in {*own, *tags}]  # noqa: SIM118

@@ -15,7 +15,7 @@ from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.amis.packer.program import Template
 from nomad_testkit.errors import PackerError, UsageError
 
-TARGET: Any = SimpleNamespace(region="us-east-1", endpoint_url=None)
+TARGET: Any = SimpleNamespace(region="us-east-1", endpoint_url=None, inbound_cidrs=("203.0.113.7/32",))
 RUN, NEW, OLD = "nt-20260314-ab12cd", (1, 11, 0), (1, 6, 6)
 TAGS = {"nomad-testkit-run": RUN, "nomad-testkit-expires": "2026-03-14T16:09:00Z"}
 SYNTAXES = pytest.mark.parametrize("syntax", ["pkr.hcl", "pkr.json", "json"])
@@ -135,7 +135,6 @@ def test_another_region_is_refused(tmp_path: Path) -> None:
 
 def test_an_old_packer_gets_a_security_group_or_is_refused(tmp_path: Path) -> None:
     assert check(hcl(tmp_path, "ssh_port = 2222"), version=OLD).groups["amazon-ebs.node"].port == 2222
-    assert check(hcl(tmp_path, 'security_group_id = "sg-1"'), version=OLD).groups == {}
     file = hcl(tmp_path, "subnet_filter {}")
     assert (refused(file, version=OLD), refused(file)) == ("untagged-security-group", "")
 
