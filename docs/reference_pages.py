@@ -30,7 +30,7 @@ from nomad_testkit.downloads.source_images.catalogue import CATALOGUE
 from nomad_testkit.ec2.api.refusals import Refusal
 from nomad_testkit.ec2.aws_services import REFUSED, SERVICES
 from nomad_testkit.examples.roles import AgentCounts
-from nomad_testkit.examples.variables import RESERVED, TYPES
+from nomad_testkit.examples.variables import PREDEFINED, RESERVED, TYPES
 from nomad_testkit.plugin.options import FOR_USERS, SessionOption
 from nomad_testkit.settings import Setting, table
 from nomad_testkit.settings.ini_files import KEYS, REVIEW_IGNORE, WAIVERS
@@ -322,7 +322,7 @@ def _example_files() -> str:
         value = _WRONG.get(type_.python)
         rule = "" if value is None else type_.refused(value) or ""
         rows.append([f"`{name}`", _cell(type_.described), _cell(rule)])
-    reserved = [[f"`${{{name}}}`", _cell(what)] for name, what in RESERVED.items()]
+    reserved = [[f"`${{{name}}}`", _cell(what)] for name, what in {**PREDEFINED, **RESERVED}.items()]
     return _page(
         "example.toml",
         "[The examples' README](../../examples/README.md) has the keys and inputs.",

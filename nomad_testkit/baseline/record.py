@@ -54,6 +54,8 @@ ROLE = "role"
 """The section of CLOUD with what a group's hosts may do."""
 _CLOUD_BY_OWNERS = f"{CLOUD}, by resource"
 """The stored name of CLOUD since its values have owners. Release 0.7 would report each as a loss, and skips this."""
+TERRAFORM = "Terraform"
+"""The example in the record of any Terraform configuration."""
 THE_AMI = "the AMI"
 """Begins the group of a difference between two AMIs."""
 _LARGEST = 16 << 20
@@ -69,7 +71,7 @@ def recorded_name(example: Example | None) -> str:
     """Return what a record calls its example. A team's configuration is the same one in another directory."""
     if example is None:
         return ""
-    return "Terraform" if example.can_reapply else example.name
+    return TERRAFORM if example.can_reapply else example.name
 
 
 class FindingValues(NamedTuple):

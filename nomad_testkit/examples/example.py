@@ -19,7 +19,7 @@ from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts, Roles, check_roles
 from nomad_testkit.examples.security import Security
 from nomad_testkit.examples.tables import example_error, read_table, toml_type
-from nomad_testkit.examples.variables import RESERVED, Variable, expand_input, expand_user_data, referred
+from nomad_testkit.examples.variables import Variable, expand_input, expand_user_data, referred
 from nomad_testkit.extensions import EXAMPLES, load
 from nomad_testkit.files.toml import parse_toml
 from nomad_testkit.modules.bundle import examples_dir
@@ -29,6 +29,7 @@ from nomad_testkit.modules.extra_modules import EXTRA_MODULES, ExtraRules
 from nomad_testkit.modules.fixed_ports import fixed_port_fault
 from nomad_testkit.modules.iam_policies import POLICIES
 from nomad_testkit.modules.nomad_cluster import NomadCluster
+from nomad_testkit.modules.security_group_rules import CLUSTER_GROUPS
 from nomad_testkit.runs.tags import RUN_ID_LENGTH
 from nomad_testkit.settings import Settings
 
@@ -317,10 +318,21 @@ class Example:
         """The groups as any run would have them, for checks that do not depend on the run."""
         return self.render()
 
-    def render(self, *, run_id: str = _ANY_RUN, inbound_cidr_blocks: Sequence[str] = ()) -> tuple[Group, ...]:
-        """Return the groups of one run; `inbound_cidr_blocks` replaces that name in inputs. Raise ExampleError."""
+    def render(
+        self,
+        *,
+        run_id: str = _ANY_RUN,
+        inbound_cidr_blocks: Sequence[str] = (),
+        machine_cidr_blocks: Sequence[str] = (),
+    ) -> tuple[Group, ...]:
+        """Return the groups of one run; the blocks replace their names in inputs. Raise ExampleError."""
         values = self.values(run_id)
-        given = {**values, **dict.fromkeys(RESERVED, tuple(inbound_cidr_blocks))}
+        given = {
+            "machine_cidr_blocks": tuple(machine_cidr_blocks),
+            "cluster_security_group_ids": (CLUSTER_GROUPS,),
+            **values,
+            "inbound_cidr_blocks": tuple(inbound_cidr_blocks),
+        }
         return tuple(self._render(name, table, values, given) for name, table in self._groups.items())
 
     def _render(self, name: str, table: _GroupTable, values: Mapping[str, Any], given: Mapping[str, Any]) -> Group:

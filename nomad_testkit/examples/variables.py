@@ -158,6 +158,11 @@ RESERVED: Mapping[str, str] = {
     "inbound_cidr_blocks": "the address blocks of the cluster's subnets and of the machine that tests it",
 }
 """Names that inputs may refer to besides the example's own variables."""
+PREDEFINED: Mapping[str, str] = {
+    "machine_cidr_blocks": "the address blocks of the machine that tests the cluster",
+    "cluster_security_group_ids": "the security groups of all groups of the cluster, for `allowed_..._group_ids`",
+}
+"""Further such names. A variable of the example may have one of them, and then hides it."""
 
 
 def referred(value: object) -> str | None:

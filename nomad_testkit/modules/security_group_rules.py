@@ -16,6 +16,8 @@ from nomad_testkit.modules.steps import Ref
 
 MOST_RULES = 60
 """AWS's default limit for the inbound rules of a security group."""
+CLUSTER_GROUPS = "<the cluster's security groups>"
+"""Stands for their ids in a list of security groups, until they exist."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -123,6 +125,11 @@ def fit_rule_quota(rules: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """
     if sum(len(sources) for rule in rules for sources in _sources(rule).values()) <= MOST_RULES:
         return rules
+    return joined_rules(rules)
+
+
+def joined_rules(rules: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Merge the rules of adjacent ports that have the same sources."""
     joined: list[dict[str, Any]] = []
     for rule in sorted(rules, key=lambda rule: (rule["IpProtocol"], rule["FromPort"])):
         last = joined[-1] if joined else None

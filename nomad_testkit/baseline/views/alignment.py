@@ -8,8 +8,10 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 
 from nomad_testkit.baseline.owners import NAME, NETWORK, OWNED, OwnedBlock, owned, owner_name, type_of_owner
-from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, ROLE, Facts, Group, Record, Value
+from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, ROLE, TERRAFORM, Facts, Group, Record, Value
+from nomad_testkit.baseline.views.cloud import BY_GROUPS, INGRESS
 from nomad_testkit.baseline.views.delta import items_of
+from nomad_testkit.baseline.views.network import is_network
 from nomad_testkit.baseline.views.permissions import merged_policies
 from nomad_testkit.baseline.wording import by_patterns
 
@@ -23,12 +25,24 @@ _UNSEEN_BY_0_7 = {f"<{NAME}>": r"[\w<>-]+", f"<{NETWORK}>": "[0-9a-f:.]+"}
 def aligned(old: Record, new: Record, partners: Mapping[str, str]) -> tuple[View, View]:
     """Return the cloud's view of both records; `partners` maps the new groups to the old ones."""
     before, now = dict(old.views[CLOUD]), dict(new.views[CLOUD])
+    if new.example != TERRAFORM:
+        for name, partner in partners.items():
+            before[partner] = _without_subnets(before[partner], now[name])
     if old.names_owners and new.names_owners:
         return _after_moves(before, now, _resources(old) & _resources(new))
     before, now = ({name: _with_roles_of_0_7(group) for name, group in view.items()} for view in (before, now))
     for name, partner in partners.items():
         before[partner] = _with_names_of(now[name], before[partner])
     return before, now
+
+
+def _without_subnets(old: Group, new: Group) -> Group:
+    """Leave out the subnets that a bundled example admitted until release 0.10; its groups are peers of their own."""
+    is_next_release = BY_GROUPS in new.written and BY_GROUPS not in old.written
+    if not is_next_release or INGRESS not in old.sections or any(map(is_network, new.sections.get(INGRESS, ()))):
+        return old
+    ingress = {peer: ports for peer, ports in old.sections[INGRESS].items() if not is_network(peer)}
+    return replace(old, sections={**old.sections, INGRESS: ingress})
 
 
 def _after_moves(old: View, new: View, staying: Collection[str]) -> tuple[View, View]:

@@ -187,6 +187,11 @@ def _block(peer: str) -> Block | None:
         return None
 
 
+def is_network(peer: str) -> bool:
+    """Return whether a peer is a block of addresses, but not the world."""
+    return _block(peer) is not None and not _is_world(peer)
+
+
 def _is_world(peer: str) -> bool:
     block = _block(peer)
     if block is None or block.prefixlen >= _WIDEST_NETWORK[block.version]:

@@ -12,7 +12,7 @@ from nomad_testkit.modules.cluster_variables import ANYWHERE, ClusterModule
 from nomad_testkit.modules.extra_modules import ExtraRules, NomadJobRules
 from nomad_testkit.modules.iam_policies import ec2_trust, iam_tags
 from nomad_testkit.modules.ports import Port
-from nomad_testkit.modules.security_group_rules import fit_rule_quota, inbound_rules, outbound_rules
+from nomad_testkit.modules.security_group_rules import CLUSTER_GROUPS, fit_rule_quota, inbound_rules, outbound_rules
 from nomad_testkit.modules.steps import Creates, Ref, Step, given
 from nomad_testkit.runs.tags import (
     AUTO_SCALING_GROUP,
@@ -52,8 +52,12 @@ class Placement:
     key_name: str | Ref = ""
     tags: Mapping[str, str] = field(default_factory=dict)
     """Tags of every resource, besides the run's and the user's."""
-    earlier: Mapping[str, Sequence[ExtraRules]] = field(default_factory=dict)
-    """The cluster's groups that are created before this one, with their extra rules."""
+    cluster: Sequence[str] = ()
+    """The names of all groups of the cluster."""
+    shared_group: Ref | None = None
+    """A security group of all their hosts, which rules then name in place of each group's own."""
+    jump_blocks: Sequence[str] = ()
+    """The blocks from which a jump host may use SSH."""
 
 
 def cluster_steps(
@@ -125,6 +129,7 @@ class _Maker:
         # The run's tags come last, so that the user's cannot replace them: they are how a run's resources are found.
         own = {"Name": module.cluster_name, RUN_TAG: placement.run_id, GROUP_TAG: placement.group, **placement.tags}
         self.tags = {**{tag.key: tag.value for tag in module.tags}, **own}
+        self.shared = [placement.shared_group] if placement.shared_group else []
         self.kept_back = {tag.key for tag in module.tags if not tag.propagate_at_launch} - own.keys()
         self.propagated = {key: value for key, value in self.tags.items() if key not in self.kept_back}
 
@@ -162,16 +167,11 @@ class _Maker:
         created = Creates(SECURITY_GROUP, self.name, "GroupId")
         yield Step(group.step, "ec2", "create_security_group", arguments, created)
 
-        def rules(name: str, action: str, permissions: Sequence[Mapping[str, Any]], of: Ref = group) -> Step:
-            arguments = {"GroupId": of, "IpPermissions": permissions}
+        def rules(name: str, action: str, permissions: Sequence[Mapping[str, Any]]) -> Step:
+            arguments = {"GroupId": group, "IpPermissions": permissions}
             return Step(self.step(name), "ec2", action, arguments, transient=(("InvalidGroup.NotFound", ""),))
 
         yield rules("inbound rules", "authorize_security_group_ingress", fit_rule_quota(self.inbound(group, extra)))
-        # A rule can name only a security group that exists, so this group's hosts are admitted to earlier ones now.
-        for name, theirs in self.placement.earlier.items():
-            if ports := [port for its in theirs if isinstance(its, NomadJobRules) for port in its.ports]:
-                admitted = inbound_rules(ports, cidr_blocks=(), security_groups=[group])
-                yield rules(f"access to the jobs of {name}", "authorize_security_group_ingress", admitted, _group(name))
         outbound = module.allow_outbound_cidr_blocks
         if outbound != ANYWHERE:  # a new group allows all outbound traffic
             everything = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": ANYWHERE[0]}]}
@@ -187,22 +187,31 @@ class _Maker:
         for rules in extra:
             blocks, ids = rules.allowed_inbound_cidr_blocks, rules.allowed_inbound_security_group_ids
             if isinstance(rules, NomadJobRules):
-                opened.append((rules.ports, (blocks, (*ids, *map(_group, self.placement.earlier), group))))
+                opened.append((rules.ports, (blocks, (*ids, CLUSTER_GROUPS, group))))
             else:
                 opened.append((rules.ports, (blocks, (*ids, group)) if blocks or ids else own))
         ssh = Port("tcp", module.ssh_port, "SSH")
-        opened.append(((ssh,), (module.allowed_ssh_cidr_blocks, module.allowed_ssh_security_group_ids)))
+        ssh_blocks = (*module.allowed_ssh_cidr_blocks, *self.placement.jump_blocks)
+        opened.append(((ssh,), (ssh_blocks, module.allowed_ssh_security_group_ids)))
         sources: dict[Port, tuple[list[str], list[str | Ref]]] = {}
         for ports, (from_blocks, from_groups) in opened:
             for port in ports:
                 known = sources.setdefault(port, ([], []))
                 known[0].extend(from_blocks)
-                known[1].extend(from_groups)
+                known[1].extend(self.security_groups(from_groups))
         return [
             rule
             for port, (blocks, groups) in sources.items()
             for rule in inbound_rules([port], cidr_blocks=blocks, security_groups=groups)
         ]
+
+    def security_groups(self, named: Sequence[str | Ref]) -> Iterator[str | Ref]:
+        """Yield the groups that a rule names, with each of the cluster's in place of CLUSTER_GROUPS."""
+        for name in named:
+            if name == CLUSTER_GROUPS:
+                yield from self.shared or map(_group, self.placement.cluster)
+            else:
+                yield name
 
     def launch_template(self) -> Step:
         return Step(
@@ -231,7 +240,7 @@ class _Maker:
                     "DeviceIndex": 0,
                     "AssociatePublicIpAddress": module.associate_public_ip_address,
                     "DeleteOnTermination": True,
-                    "Groups": [Ref(self.step(SECURITY_GROUP)), *module.more_security_groups],
+                    "Groups": [Ref(self.step(SECURITY_GROUP)), *self.shared, *module.more_security_groups],
                 }
             ],
             "BlockDeviceMappings": [self.root_volume(), *(device.mapping() for device in module.ebs_block_devices)],

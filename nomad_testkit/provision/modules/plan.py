@@ -7,10 +7,10 @@ from dataclasses import replace
 from typing import Any
 
 from nomad_testkit.examples.example import Example
-from nomad_testkit.modules.cluster_variables import ClusterModule
+from nomad_testkit.modules.cluster_variables import ANYWHERE, ClusterModule
 from nomad_testkit.modules.extra_modules import NomadJobRules
 from nomad_testkit.modules.ports import Port
-from nomad_testkit.modules.security_group_rules import inbound_rules
+from nomad_testkit.modules.security_group_rules import CLUSTER_GROUPS, inbound_rules
 from nomad_testkit.modules.steps import Creates, Ref, Step
 from nomad_testkit.provision.apply import DiscoveryTag, Plan, key_pair_step
 from nomad_testkit.provision.modules.auto_scaling_group import Placement, cluster_outputs, cluster_steps, launch_options
@@ -26,6 +26,9 @@ from nomad_testkit.runs.tags import (
 from nomad_testkit.targets.base import LaunchRequest
 from nomad_testkit.targets.network import Network, address_blocks
 
+_MOST_NAMED_GROUPS = 3
+"""Each group that a port admits counts as a rule, of which AWS allows 60; the hosts of more groups share one."""
+
 
 def plan(
     example: Example,
@@ -36,10 +39,12 @@ def plan(
     public_key: str,
     inbound_cidrs: Sequence[str] = (),
     tags: Mapping[str, str] | None = None,
+    has_jump_host: bool = False,
 ) -> Plan:
     """Plan the deployment of an example: group by group, in the example's order, so that the first boots early.
 
-    The hosts admit traffic from the subnets of all groups and from `inbound_cidrs` only. Everything also bears `tags`.
+    `inbound_cidrs` are the blocks of this machine. A jump host's address is unknown, so with one, the hosts admit SSH
+    from their subnets. Everything also bears `tags`.
     `public_key` is in OpenSSH format; `placements` come from `survey`.
 
     Raise UsageError if the run id cannot be part of a resource's name.
@@ -47,18 +52,24 @@ def plan(
     checked_run_id(run_id)
     subnets = [subnet for placement in placements.values() for subnet in placement.network.subnets]
     inbound = tuple(dict.fromkeys((*address_blocks(subnets), *inbound_cidrs)))
-    groups = example.render(run_id=run_id, inbound_cidr_blocks=inbound)
+    groups = example.render(run_id=run_id, inbound_cidr_blocks=inbound, machine_cidr_blocks=inbound_cidrs)
     steps: list[Step] = []
     key_name: str | Ref = ""
     if not all(group.module.ssh_key_name for group in groups):
         steps.append(key_pair_step(run_id, public_key, tags))
         key_name = f"nomad-testkit-{run_id}"
+    shared = None
+    admits_cluster = any(CLUSTER_GROUPS in group.module.allowed_inbound_security_group_ids for group in groups)
+    if admits_cluster and len(groups) > _MOST_NAMED_GROUPS:
+        shared = Ref(SECURITY_GROUP)
+        steps += _shared_group(run_id, placements[groups[0].name].network, tags or {})
+    jump_blocks = address_blocks(subnets) if has_jump_host else ()
     outputs: dict[str, Any] = {"aws_region": region}
     discovery_tags: list[DiscoveryTag] = []
     launches: list[LaunchRequest] = []
-    for number, group in enumerate(groups):
+    for group in groups:
         placement = replace(placements[group.name], run_id=run_id, group=group.name, key_name=key_name, tags=tags or {})
-        placement = replace(placement, earlier={other.name: tuple(other.rules.values()) for other in groups[:number]})
+        placement = replace(placement, cluster=example.groups, shared_group=shared, jump_blocks=jump_blocks)
         own = [*cluster_steps(group.module, placement, rules=tuple(group.rules.values()), policies=group.policies)]
         steps += own
         launches.append(_launch_request(group.name, group.module, placement, launch_options(own)))
@@ -73,7 +84,31 @@ def plan(
                 outputs[f"{role}_servers_cluster_tag_value"] = tag.value
                 discovery_tags.append(tag)
     outputs |= {"num_consul_servers": example.sizes.consul_servers, "num_nomad_servers": example.sizes.nomad_servers}
+    # A rule can name only a security group that exists.
+    steps.sort(key=lambda step: step.action not in ("import_key_pair", "create_security_group"))
     return Plan(run_id, tuple(steps), outputs, tuple(launches), tuple(dict.fromkeys(discovery_tags)))
+
+
+def _shared_group(run_id: str, network: Network, tags: Mapping[str, str]) -> list[Step]:
+    """Plan a security group without any rule, which only marks the cluster's hosts."""
+    name = f"nomad-testkit-{run_id}"
+    arguments = {
+        "GroupName": name,
+        "Description": "All hosts of the cluster",
+        "VpcId": network.vpc_id,
+        "TagSpecifications": [tag_specification("security-group", {"Name": name, RUN_TAG: run_id, **tags})],
+    }
+    everything = {"IpProtocol": "-1", "IpRanges": [{"CidrIp": ANYWHERE[0]}]}
+    return [
+        Step(SECURITY_GROUP, "ec2", "create_security_group", arguments, Creates(SECURITY_GROUP, name, id="GroupId")),
+        Step(
+            "no outbound rule",
+            "ec2",
+            "revoke_security_group_egress",
+            {"GroupId": Ref(SECURITY_GROUP), "IpPermissions": [everything]},
+            transient=(("InvalidGroup.NotFound", ""),),
+        ),
+    ]
 
 
 def _launch_request(

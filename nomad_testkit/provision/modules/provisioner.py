@@ -10,6 +10,7 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.provision.apply import Context, apply
 from nomad_testkit.provision.base import Machines
 from nomad_testkit.provision.ec2 import Ec2Provisioner, jump_host, store_login
+from nomad_testkit.provision.modules.inbound import ExampleInbound
 from nomad_testkit.provision.modules.plan import plan
 from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
@@ -49,7 +50,11 @@ class Modules(Ec2Provisioner):
             public_key=context.public_key,
             inbound_cidrs=target.inbound_cidrs,
             tags=context.tags,
+            has_jump_host=bool(jump_host(context)),
         )
+        inbound = ExampleInbound(example, context)
+        if is_real_account(target):
+            planned = inbound.narrowed(planned)
         refuse_tags_in_use(planned.discovery_tags, target, run.run_id)
         target.check_capacity(planned.launches, progress=context.progress)
         given = [settings.source(f"credential {name}") for name in settings.credential]
@@ -62,6 +67,7 @@ class Modules(Ec2Provisioner):
             secrets = RunSecrets.create(run.secrets_path, example.security, region=target.region)
         claim_tags(planned.discovery_tags, context, deadline)
         outputs = apply(planned, target.client, run.journal, deadline=deadline, progress=step)
+        inbound.record(outputs)
         if jump_host(context):
             secrets = store_login(secrets or RunSecrets.empty(run.secrets_path), example, context)
         return Machines(

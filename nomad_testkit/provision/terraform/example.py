@@ -188,7 +188,9 @@ class TerraformExample(Example):
         """Return the variables; the deployment sets those that are unique to a run."""
         return dict(self.variables)
 
-    def render(self, *, run_id: str = "", inbound_cidr_blocks: Sequence[str] = ()) -> tuple[Group, ...]:
+    def render(
+        self, *, run_id: str = "", inbound_cidr_blocks: Sequence[str] = (), machine_cidr_blocks: Sequence[str] = ()
+    ) -> tuple[Group, ...]:
         """Raise ExampleError: the groups of a configuration are unknown before it is applied."""
         raise ExampleError(f"{self.folder}: found a configuration of Terraform; expected an example.toml to plan from")
 

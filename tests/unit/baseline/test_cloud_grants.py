@@ -14,7 +14,7 @@ from moto_account import launch, moto_account
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import CANNOT_RUN, CLOUD, SUITES, TIMERS, Group, Record
-from nomad_testkit.baseline.views.cloud import cloud_view
+from nomad_testkit.baseline.views.cloud import BY_GROUPS, cloud_view
 from nomad_testkit.baseline.views.equipment import PUBLIC, compare_equipment
 from nomad_testkit.baseline.views.network import Firewalls, compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles, role_facts, statement_lines
@@ -214,6 +214,19 @@ def test_a_renamed_group_keeps_its_peers_and_a_new_one_may_expose() -> None:
     assert len(compare(old, cloud(app={"the group app": []})).losses) == 1
     (loss,) = compare(old, cloud(web={"the group web": ["tcp 80"]}, bastion={WORLD: ["tcp 22"]})).losses
     assert (loss.group, loss.new) == ("bastion", "tcp 22")
+
+
+def test_the_subnets_that_a_bundled_example_admitted_in_release_0_10_are_no_loss() -> None:
+    hosts = {"the group web": ["tcp 4646"]}
+    old = cloud(web={**hosts, "172.31.0.0/19": ["tcp 4646"]})
+
+    def today(facts: Any) -> Record:
+        return Record({}, views={CLOUD: {"web": Group({"ingress": facts}, written={BY_GROUPS: {}})}})
+
+    assert compare(old, today(hosts)).differences == []
+    assert len(compare(old, today({"the group web": []})).losses) == 1
+    assert len(compare(today(old.views[CLOUD]["web"].sections["ingress"]), today(hosts)).losses) == 1
+    assert len(compare(replace(old, example="Terraform"), replace(today(hosts), example="Terraform")).losses) == 1
 
 
 def test_what_release_0_6_did_not_record_is_no_loss() -> None:

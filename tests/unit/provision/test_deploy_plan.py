@@ -5,6 +5,8 @@ from typing import Any
 import pytest
 
 from nomad_testkit.examples.example import Example
+from nomad_testkit.modules.bundle import examples_dir
+from nomad_testkit.modules.security_group_rules import MOST_RULES
 from nomad_testkit.modules.steps import Ref
 from nomad_testkit.provision.apply import DiscoveryTag, Plan, key_pair_step
 from nomad_testkit.provision.modules.auto_scaling_group import Placement
@@ -21,6 +23,7 @@ def site(zones: str) -> Placement:
 
 
 SITE = site("abc")
+MACHINE, SUBNETS = "169.254.9.0/30", ["172.31.0.0/19", "172.31.32.0/20"]
 
 
 def make(
@@ -37,7 +40,7 @@ def make(
         region="us-east-1",
         placements={"servers": servers, "clients": clients, **dict.fromkeys(groups, SITE)},
         public_key="ssh-ed25519 AAAA",
-        inbound_cidrs=["169.254.9.0/30"],
+        inbound_cidrs=[MACHINE],
     )
 
 
@@ -45,7 +48,8 @@ def test_the_servers_boot_first_and_soon() -> None:
     names = [step.name for step in make().steps]
     assert names[0] == "key pair"
     assert names.index("servers: auto scaling group") <= 20
-    assert names.index("servers: auto scaling group") < min(names.index(name) for name in names if "clients" in name)
+    before = names[: names.index("servers: auto scaling group")]
+    assert [name for name in before if "clients" in name] == ["clients: security group"]
     assert names[-1] == "clients: auto scaling group"
     assert len(set(names)) == len(names)
 
@@ -110,7 +114,7 @@ def test_the_tags_by_which_each_kind_of_server_is_found() -> None:
     ]
 
 
-def test_each_group_has_a_site_of_its_own_and_all_reach_each_other() -> None:
+def test_each_group_has_a_site_of_its_own() -> None:
     elsewhere = Network("vpc-0b", (Subnet("subnet-x", "us-east-1d", "10.9.0.0/24"),))
     made = make(clients=Placement(elsewhere, "ami-2", "/dev/sda1"))
     by_name = {step.name: step.arguments for step in made.steps}
@@ -119,12 +123,57 @@ def test_each_group_has_a_site_of_its_own_and_all_reach_each_other() -> None:
     assert by_name["clients: security group"]["VpcId"] == "vpc-0b"
     data = by_name["clients: launch template"]["LaunchTemplateData"]
     assert (data["ImageId"], data["BlockDeviceMappings"][0]["DeviceName"]) == ("ami-2", "/dev/sda1")
-    for side in ("servers", "clients"):
-        for rule in by_name[f"{side}: inbound rules"]["IpPermissions"]:
-            if rule["FromPort"] == 20000:  # those of jobs admit security groups alone
-                continue
-            blocks = [one["CidrIp"] for one in rule["IpRanges"]]
-            assert blocks == ["10.9.0.0/24", "172.31.0.0/19", "172.31.32.0/20", "169.254.9.0/30"]
+
+
+def planned(example: Example, **more: Any) -> Plan:
+    placements = dict.fromkeys(example.groups, SITE)
+    return plan(
+        example, run_id=RUN, region="us-east-1", placements=placements, public_key="", inbound_cidrs=[MACHINE], **more
+    )
+
+
+def rules_of(made: Plan) -> list[dict[str, Any]]:
+    steps = [step for step in made.steps if step.action == "authorize_security_group_ingress"]
+    return [rule for step in steps for rule in step.arguments["IpPermissions"]]
+
+
+def blocks_of(made: Plan) -> set[str]:
+    return {peer["CidrIp"] for rule in rules_of(made) for peer in rule.get("IpRanges", ())}
+
+
+@pytest.mark.parametrize("file", sorted(examples_dir().glob("*/example.toml")), ids=lambda file: file.parent.name)
+def test_a_bundled_example_admits_only_its_groups_and_this_machine(file: Path) -> None:
+    example = Example.load(file.parent)
+    made = planned(example)
+    assert blocks_of(made) == {MACHINE}
+    for rule in rules_of(made):
+        admitted = {pair["GroupId"] for pair in rule["UserIdGroupPairs"]}
+        assert admitted == {Ref(f"{group}: security group") for group in example.groups}
+
+
+def test_an_example_of_an_earlier_release_keeps_its_subnets() -> None:
+    example = Example.load(Path(__file__).parents[2] / "releases/0.9/examples/nomad-consul-separate-cluster")
+    assert blocks_of(planned(example)) == {MACHINE, *SUBNETS}
+
+
+def test_a_jump_host_in_the_subnets_may_use_only_ssh() -> None:
+    made = planned(Example.load("nomad-consul-colocated-cluster"), has_jump_host=True)
+    assert {rule["FromPort"] for rule in rules_of(made) if SUBNETS[0] in str(rule)} == {22}
+
+
+def test_the_rules_of_many_groups_fit_into_the_quota(tmp_path: Path) -> None:
+    (tmp_path / "example.toml").write_text(
+        "".join(f'[clients.pool{number}]\ndrivers = ["exec"]\n' for number in range(12))
+    )
+    made = planned(Example.load(tmp_path))
+    shared = Ref("security group")
+    for step in made.steps:
+        if step.action == "authorize_security_group_ingress":
+            rules = step.arguments["IpPermissions"]
+            assert sum(len(rule.get("IpRanges", ())) + len(rule["UserIdGroupPairs"]) for rule in rules) <= MOST_RULES
+            assert all(shared in [pair["GroupId"] for pair in rule["UserIdGroupPairs"]] for rule in rules)
+        elif step.action == "create_launch_template":
+            assert shared in step.arguments["LaunchTemplateData"]["NetworkInterfaces"][0]["Groups"]
 
 
 def test_the_longest_names_fit_everywhere() -> None:
