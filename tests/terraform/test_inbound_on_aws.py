@@ -65,7 +65,8 @@ def blocks_of(groups):
 def test_each_spelling_of_an_open_rule_is_narrowed(account):  # noqa: F811
     run, target = account.run, account.target
     with substitutions.collected() as lines:
-        applied(SPELLINGS, account)
+        settings = replace(account.settings, allow_outside=("aws_vpc_security_group_rules_exclusive",))
+        applied(SPELLINGS, replace(account, settings=settings))
     (address,) = target.client("ec2").describe_addresses()["Addresses"]
     own = {"inline tcp 443": {f"{address['PublicIp']}/32", "10.0.0.0/8"}}
     groups = groups_in(account)

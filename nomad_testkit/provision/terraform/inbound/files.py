@@ -22,7 +22,10 @@ from nomad_testkit.provision.terraform.workspace import Workspace
 
 TWIN = "nomad_testkit_inbound_"
 """Begins the name of each resource that the copy adds."""
+RULE_IDS = "ingress_rule_ids"
+"""The argument in which the copy adds the ids of twins."""
 
+_EXCLUSIVE = "aws_vpc_security_group_rules_exclusive"
 _VARIABLE = "nomad_testkit_inbound"
 _DECLARATIONS = "nomad_testkit_inbound.tf"
 """It has no prefix of generated files, since the plan's guard has to read whose rules the twins are."""
@@ -83,6 +86,9 @@ def write_files(workspace: Workspace, wanted: Sequence[Replacement]) -> list[Rep
             files.twins[name] = _twin(name, blocks, last, argument)
             part.setdefault(name, {})["" if last.key is None else str(last.key)] = block
         made.append(replacement)
+    for module in root.walk():
+        if (own := folders.get(module.folder)) and own.twins:
+            own.overrides |= _exclusive_overrides(module, list(own.twins))
     for folder, files in folders.items():
         default = source_of(table if folder == root.folder else {})
         variable = _block(f'variable "{_VARIABLE}"', ["type = any", f"default = {default}"])
@@ -193,6 +199,20 @@ def _twin(name: str, blocks: Sequence[Block], step: Step, argument: str) -> str:
     if "provider" in body:
         lines.append(f"provider = {unquoted(expression(body['provider']))}")
     return _block(f'resource "{SINGLE_RULE}" "{name}"', lines)
+
+
+def _exclusive_overrides(module: Module, twins: Sequence[str]) -> dict[str, str]:
+    """Add twins to each list of all rules that a group may have, whose resource would otherwise revoke them."""
+    every = f"concat({', '.join(f'values({SINGLE_RULE}.{name})' for name in twins)})"
+    written: dict[str, dict[str, str]] = {}
+    for block in module.of_kind("resource", _EXCLUSIVE):
+        written.setdefault(block.labels[1], {}).update(_arguments(block, ("security_group_id", RULE_IDS)))
+    overrides = {}
+    for name, arguments in written.items():
+        condition = f"{_RULE}.security_group_id == {arguments['security_group_id']}"
+        ids = f"flatten([{arguments[RULE_IDS]}, [for {_RULE} in {every} : {_RULE}.id if {condition}]])"
+        overrides[f"{_EXCLUSIVE}.{name}"] = _block(f'resource "{_EXCLUSIVE}" "{name}"', [f"{RULE_IDS} = {ids}"])
+    return overrides
 
 
 def _arguments(block: Block, names: Sequence[str]) -> dict[str, str]:

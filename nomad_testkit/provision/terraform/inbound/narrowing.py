@@ -15,7 +15,7 @@ from nomad_testkit.ec2.vpc.security_groups import Rule
 from nomad_testkit.errors import DeployError
 from nomad_testkit.provision.admission import substitution
 from nomad_testkit.provision.apply import Context
-from nomad_testkit.provision.terraform.inbound.files import TWIN, Replacement, remove_files, write_files
+from nomad_testkit.provision.terraform.inbound.files import RULE_IDS, TWIN, Replacement, remove_files, write_files
 from nomad_testkit.provision.terraform.inbound.rules import (
     GROUPS,
     Opening,
@@ -112,6 +112,7 @@ def record_narrowed(run: Run, replacements: Sequence[Replacement], state: State)
 def written_state(state: State, run: Run) -> State:
     """Return a run's state as if no rule had been narrowed. Raise TestkitError if the run's record is damaged."""
     narrowed = narrowed_rules(run.run_id)
+    twins = [resource.values.get("id") for resource in state.resources if resource.name.startswith(TWIN)]
 
     def written_rule(resource: Resource, rule: Mapping[str, Any]) -> Mapping[str, Any]:
         found = dict(rule)
@@ -123,6 +124,8 @@ def written_state(state: State, run: Run) -> State:
         return found
 
     def written(resource: Resource) -> Resource:
+        if ids := resource.values.get(RULE_IDS):
+            return replace(resource, values={**resource.values, RULE_IDS: [name for name in ids if name not in twins]})
         if not (rules := [written_rule(resource, rule) for rule in rules_in(resource.type, resource.values)]):
             return resource
         return replace(resource, values={**resource.values, "ingress": rules} if resource.type in GROUPS else rules[0])
