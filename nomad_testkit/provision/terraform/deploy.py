@@ -45,7 +45,13 @@ from nomad_testkit.provision.terraform.guards.plan import guard_plan, lift_preve
 from nomad_testkit.provision.terraform.guards.preflight import notices, refuse
 from nomad_testkit.provision.terraform.guards.proxy import guard_proxy
 from nomad_testkit.provision.terraform.guards.tags import ignore_run_tags
-from nomad_testkit.provision.terraform.hosts.adoption import adopt, await_tags, find_groups, refuse_older
+from nomad_testkit.provision.terraform.hosts.adoption import (
+    adopt,
+    await_tags,
+    find_groups,
+    nameable_hosts,
+    refuse_older,
+)
 from nomad_testkit.provision.terraform.hosts.groups import Group
 from nomad_testkit.provision.terraform.inbound.files import remove_files
 from nomad_testkit.provision.terraform.inbound.narrowing import narrowed_plan, record_narrowed
@@ -113,6 +119,7 @@ def apply_terraform(
         context.progress(f"{name} is ignored, with its -var and -var-file; use a *.auto.tfvars file or --nomad-var")
 
     workspace, needs_key_pair = guarded_copy(example, tool, context, deadline=deadline, progress=progress)
+    before = nameable_hosts(example, target)
     with running_again(workspace, run.run_id, target, tags, tool) as runner:
         if needs_key_pair:
             create_key_pair(context, deadline)
@@ -135,7 +142,7 @@ def apply_terraform(
     refuse_region(example, outputs, target)
     own = own_part(state, run)
     groups = find_groups(example, own)
-    refuse_older(groups, own, target, started)
+    refuse_older(groups, own, target, started, before)
     others = _others(groups, context)
     hosts = adopt(groups, run_id=run.run_id, target=target, tags=tags, deadline=deadline)
     await_tags(groups, run_id=run.run_id, target=target, deadline=deadline)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime, timedelta
 from typing import Any, TypeVar
 
@@ -58,22 +58,39 @@ def find_groups(example: TerraformExample, state: State) -> list[Group]:
     )
 
 
-def refuse_older(groups: Iterable[Group], state: State, target: Target, since: datetime) -> None:
-    """Raise DeployError if outputs name hosts that existed before the apply: the teardown would destroy them."""
+def nameable_hosts(example: TerraformExample, target: Target) -> set[str]:
+    """Return the names of the auto scaling groups and the ids of the instances that outputs could lead to now."""
+    hints, found = example.group_outputs.values(), set[str]()
+    with aws_errors_as(DeployError, "the hosts that exist before the apply could not be listed"):
+        if any(hint.asg_name for hint in hints):
+            found.update(group["AutoScalingGroupName"] for group in all_scaling_groups(target.client("autoscaling")))
+        if not all(hint.asg_name for hint in hints):
+            found.update(find_instances(target.client("ec2"), {"instance-state-name": ["pending", "running"]}))
+    return found
+
+
+def refuse_older(
+    groups: Iterable[Group], state: State, target: Target, since: datetime, before: Collection[str] = ()
+) -> None:
+    """Raise DeployError if outputs name hosts that existed before the apply: the teardown would destroy them.
+
+    `before` are the `nameable_hosts` of that time; the clocks alone cannot tell those of the last minutes.
+    """
     own = {resource.values.get("name") for resource in state.of_type("aws_autoscaling_group")}
     with aws_errors_as(DeployError, "the hosts that the outputs name could not be found"):
         for group in groups:
             if group.tag:
                 found = _bearers(target.client("ec2"), *group.tag)
-                made = {f"the instance {name}": facts["LaunchTime"] for name, facts in found.items()}
+                kind, made = "instance", {name: facts["LaunchTime"] for name, facts in found.items()}
             elif group.output and group.asg_name not in own:
-                made = {f"the auto scaling group {group.asg_name}": _described(target, group)["CreatedTime"]}
+                kind, made = "auto scaling group", {group.asg_name: _described(target, group)["CreatedTime"]}
             else:
                 continue
-            for what in (what for what, moment in made.items() if moment < since - _CLOCK_SKEW):
+            for name in (name for name, moment in made.items() if name in before or moment < since - _CLOCK_SKEW):
                 raise DeployError(
-                    f"the outputs of the group {group.name} lead to {what}, which is older than this run; expected "
-                    "hosts that the configuration creates. For an existing cluster, use `nomad-testkit connect`"
+                    f"the outputs of the group {group.name} lead to the {kind} {name}, which is older than this run; "
+                    "expected hosts that the configuration creates. For an existing cluster, use "
+                    "`nomad-testkit connect`"
                 )
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from configurations import write
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.hcl.evaluation import Evaluator
@@ -173,3 +174,14 @@ def test_a_computed_list_of_accounts_still_applies(tmp_path: Path, argument: str
     guard_account(configuration(tmp_path, root=f'provider "aws" {{ {argument} = local.ids }}'), ACCOUNT)
     written = limits(tmp_path)["aws"][0]["allowed_account_ids"]
     assert Evaluator().binding(local={"ids": ids}).value(written) == [limit]
+
+
+def test_a_module_with_an_absolute_source_is_changed_only_in_a_copy(tmp_path: Path) -> None:
+    theirs = write(tmp_path / "theirs", main='provider "aws" { region = "us-east-1" }\n', zzzz_override="")
+    index = json.dumps({"Modules": [{"Key": "far", "Dir": ".terraform/modules/far"}]})
+    files = {".terraform/modules/modules.json": index, ".terraform/providers/a/hashicorp/aws/6.0.0/b": ""}
+    copy = write(tmp_path / "copy", main=f'module "far" {{ source = "{theirs}" }}\n', **files)
+    (copy / ".terraform/modules/far").symlink_to(theirs)
+    guard_account(copy, "123456789012")
+    assert sorted(file.name for file in theirs.iterdir()) == ["main.tf", "zzzz_override.tf"]
+    assert list(copy.glob(".terraform/modules/far/*account_override.tf.json"))

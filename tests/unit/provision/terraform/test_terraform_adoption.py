@@ -185,14 +185,22 @@ def test_the_run_gives_what_is_its_own_to_variables_of_such_names(lab: Lab, depl
     ]
 
 
-def test_groups_are_found_by_tag_and_number_too(lab: Lab, deployment: Deployment) -> None:
+def test_groups_are_found_by_tag_and_number_too(
+    lab: Lab, deployment: Deployment, monkeypatch: pytest.MonkeyPatch
+) -> None:
     tag = {"ResourceType": "instance", "Tags": [{"Key": "k", "Value": "v"}]}
-    mine = lab.running(TagSpecifications=[tag])
+    mine, apply = [], Workspace.apply
+
+    def apply_and_launch(*arguments: Any, **how: Any) -> None:
+        apply(*arguments, **how)
+        mine.append(lab.running(TagSpecifications=[tag]))
+
+    monkeypatch.setattr(Workspace, "apply", apply_and_launch)
     del deployment.outputs["asg_name_clients"]
     deployment.outputs |= {"cluster_tag_key_clients": "k", "cluster_tag_value_clients": "v", "num_clients": 1}
     deployment.apply()
     found = instances(deployment.place.client, deployment.run_id)
-    assert [one.instance_id for one in found if one.group == "clients"] == [mine]
+    assert [one.instance_id for one in found if one.group == "clients"] == mine
 
 
 @pytest.mark.parametrize(
@@ -234,6 +242,32 @@ def test_a_group_that_is_older_than_the_run_is_not_tagged(
     deployment.resources.pop()
     monkeypatch.setattr("nomad_testkit.provision.terraform.hosts.adoption._CLOCK_SKEW", timedelta(days=-1))
     with pytest.raises(DeployError, match=f"group {deployment.clients}, which is older than this run"):
+        deployment.apply()
+    assert instances(deployment.place.client, deployment.run_id) == []
+
+
+@pytest.mark.parametrize("by_tag", [False, True])
+def test_hosts_that_somebody_launched_just_before_are_not_tagged(
+    lab: Lab, deployment: Deployment, by_tag: bool
+) -> None:
+    theirs = f"theirs-{by_tag}"
+    lab.ec2.create_launch_template(
+        LaunchTemplateName=theirs, LaunchTemplateData={"ImageId": AMI, "InstanceType": "t3.micro"}
+    )
+    lab.autoscaling.create_auto_scaling_group(
+        AutoScalingGroupName=theirs,
+        LaunchTemplate={"LaunchTemplateName": theirs},
+        MinSize=1,
+        MaxSize=1,
+        VPCZoneIdentifier=lab.three[0],
+    )
+    outputs: dict[str, Any] = {"asg_name_clients": theirs}
+    if by_tag:
+        del deployment.outputs["asg_name_clients"]
+        tag = {"cluster_tag_key_clients": "aws:autoscaling:groupName", "cluster_tag_value_clients": theirs}
+        outputs = {**tag, "num_clients": 1}
+    deployment.outputs |= outputs
+    with pytest.raises(DeployError, match="which is older than this run"):
         deployment.apply()
     assert instances(deployment.place.client, deployment.run_id) == []
 
