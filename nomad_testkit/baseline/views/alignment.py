@@ -37,7 +37,7 @@ def aligned(old: Record, new: Record, partners: Mapping[str, str]) -> tuple[View
 
 
 def _without_subnets(old: Group, new: Group) -> Group:
-    """Leave out the subnets that a bundled example admitted until release 0.10; its groups are peers of their own."""
+    """Leave out the subnets that a bundled example of release 0.10 admitted; its groups are peers of their own."""
     is_next_release = BY_GROUPS in new.written and BY_GROUPS not in old.written
     if not is_next_release or INGRESS not in old.sections or any(map(is_network, new.sections.get(INGRESS, ()))):
         return old

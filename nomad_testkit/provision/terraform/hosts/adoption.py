@@ -87,10 +87,10 @@ def refuse_older(
             else:
                 continue
             for name in (name for name, moment in made.items() if name in before or moment < since - _CLOCK_SKEW):
+                what = f"the {kind} {name}"
                 raise DeployError(
-                    f"the outputs of the group {group.name} lead to the {kind} {name}, which is older than this run; "
-                    "expected hosts that the configuration creates. For an existing cluster, use "
-                    "`nomad-testkit connect`"
+                    f"the outputs of the group {group.name} lead to {what}, which is older than this run; expected "
+                    "hosts that the configuration creates. For an existing cluster, use `nomad-testkit connect`"
                 )
 
 

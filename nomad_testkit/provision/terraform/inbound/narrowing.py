@@ -34,7 +34,7 @@ from nomad_testkit.targets.aws.errors import aws_errors_as
 from nomad_testkit.targets.base import is_real_account
 from nomad_testkit.words import short_list
 
-_MOST_NAMED = 6
+_MOST_NAMED = 3
 
 
 class NarrowedPlan(NamedTuple):

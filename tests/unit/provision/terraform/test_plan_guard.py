@@ -31,7 +31,7 @@ def reasons(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     workspace = Workspace(run.folder, FOLDER, FOLDER, Path("tofu"), {})
     with pytest.MonkeyPatch.context() as patch, moto_account(patch) as client:
         client("sqs").create_queue(QueueName="production")
-        target: Any = SimpleNamespace(client=client, region=REGION)
+        target: Any = SimpleNamespace(client=client, region=REGION, inbound_cidrs=())
         context = Context(run, PUBLIC_KEY, target, {}, Settings(), print)
         with pytest.raises(ExampleError, match="is not safe in account") as caught:
             guard_plan(PLAN, workspace, TerraformExample.of(FOLDER), context, State(()))

@@ -64,7 +64,7 @@ def guard(tmp_path, monkeypatch):
     workspace = Workspace(run.folder / "terraform", folder, folder, Path("tofu"), {})
 
     def judge(*changes, state=(), allowed=(), applied=()):
-        target = SimpleNamespace(client=client, region=REGION, endpoint_url=None)
+        target = SimpleNamespace(client=client, region=REGION, endpoint_url=None, inbound_cidrs=())
         context = Context(run, PUBLIC_KEY, target, {}, Settings(allow_outside=allowed), print)
         plan = {"resource_changes": changes}
         guard_plan(plan, workspace, TerraformExample.of(folder), context, State(state), applied=applied)
