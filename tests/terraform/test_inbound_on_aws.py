@@ -13,6 +13,7 @@ from moto_account import security_group
 from test_terraform_on_aws import account, applied  # noqa: F401 (a fixture)
 
 from nomad_testkit import substitutions
+from nomad_testkit.baseline.record import CLOUD, CONFIGURATION
 from nomad_testkit.cluster.missing_rules import group_rules
 from nomad_testkit.cluster.narrowed_rules import written_groups
 from nomad_testkit.errors import ExampleError
@@ -84,12 +85,14 @@ def test_each_spelling_of_an_open_rule_is_narrowed(account):  # noqa: F811
     assert [str(change) for change in changes if "security_group" in change.address] == []
 
     views = views_without_hosts(run, target, {})
-    assert views["cloud"]["server"].sections["ingress"][WORLD] == ["tcp 22", "tcp 4646-4647", "tcp 8300", "udp 22"]
-    resources = views["configuration"]["configuration"].sections
+    (server,) = views[CLOUD].values()
+    assert server.sections["ingress"][WORLD] == ["tcp 22", "tcp 4646-4647", "tcp 8300", "udp 22"]
+    resources = views[CONFIGURATION][CONFIGURATION].sections
     assert resources['resource aws_vpc_security_group_ingress_rule.each["api"]']["cidr_ipv4"] == WORLD
     assert resources["resource aws_security_group_rule.counted[0]"]["cidr_blocks"] == [WORLD]
     assert f"cidr_blocks={WORLD}" in str(resources["resource aws_security_group.assigned"]["ingress"])
-    assert not re.search("nomad_testkit_inbound|<this run>", str(resources))
+    assert "nomad_testkit_inbound" not in str(resources)
+    assert str(resources).count("<this run>") == 1  # the address of aws_eip.nat, and never this machine's
 
     destroy_terraform(run, target=target, progress=log.info)
     assert blocks_of(groups_in(account)) == {}
