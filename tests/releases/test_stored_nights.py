@@ -22,9 +22,11 @@ from release_states import ACCEPTANCES, copy_files
 from nomad_testkit import Settings
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
 from nomad_testkit.baseline.comparison import compare
-from nomad_testkit.baseline.record import Record, read_record
+from nomad_testkit.baseline.record import Record, read_file, read_record
 from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.project import Project
+from nomad_testkit.nightly.request import Places
+from nomad_testkit.nightly.revisions import takeover
 from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.nightly.revisions.suite_record import from_text, inputs_in, row_in, suites_in
 from nomad_testkit.nightly.revisions.versions import amis_for
@@ -54,6 +56,29 @@ def test_the_last_good_ami_has_its_baseline(state: Path) -> None:
     suites = suites_in(read_record(file))
     assert suites is not None
     assert Result(JOB, "worker", PASSED) in suites.results
+
+
+def test_the_repository_with_its_commit_takes_all_of_it_over(state: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def stored(under: Store) -> list[object]:
+        (ami,) = last_good(under.amis.every())
+        rows = ["", *(folder.name for folder in under.rows.glob("*"))]
+        files = [under.records(row).find(ami.ami_id) for row in rows]
+        copies = [under.configurations(row).of_amis([ami.ami_id]) for row in rows]
+        return [
+            ami,
+            rows,
+            [file and read_file(file) for file in files],
+            [copy and Inputs.read(copy) for copy in copies],
+        ]
+
+    before = stored(store())
+    commit = read_file(store().records().files()[0])["commit"].removesuffix("-dirty")
+    (state.parent / NAME).mkdir()
+    monkeypatch.chdir(state.parent / NAME)
+    monkeypatch.setattr(takeover, "_is_in_repository", commit.__eq__)
+    built_here = () if commit else takeover.amis_of_last_verdict(Places.within(state))  # 0.6 ran outside of git
+    assert takeover.take_over("new", Settings(), Mock(boots_vendor_images=False), built_here, print) == []
+    assert (stored(Store("new", Settings(), print)), store().amis.every()) == (before, [])
 
 
 @pytest.mark.parametrize("pattern", ["baseline.json", "baselines/*.json"])
