@@ -73,7 +73,6 @@ def sweep(
     spare_kept: bool = False,
     scope: Scope = Scope.INDEX,
     home: Clients | None = None,
-    strict: bool = False,
     spare: Set[str] = frozenset(),
 ) -> list[str]:
     """Destroy everything that bears the run's tag, and return what it was.
@@ -81,19 +80,18 @@ def sweep(
     The journal names resources that the tag index does not show yet; the sweep waits until AWS shows them. A resource
     without the tag is never destroyed, except an AMI that is in the journal and has the run's id in its name, an
     AMI's own snapshots, and what `Inventory` follows. With `spare_kept`, AMIs that `keep_image` has marked stay.
-    `scope` and `home` are those of `TagSearch`. An index that cannot be read is a warning, or with `strict` an error.
-    `spare` has the ids of resources that are not the run's, whatever their tags.
+    `scope` and `home` are those of `TagSearch`. `spare` has the ids of resources that are not the run's, whatever
+    their tags.
 
     A call that AWS throttles or does not answer is retried for up to RETRY_SECONDS, and the deletion of a resource in
     use until the deadline. Every step runs even if another fails, unless the deadline has passed and the API does not
-    answer. Raise TeardownError, with what is left and which calls AWS refused, if something is left.
+    answer. Raise TeardownError, with what is left and which calls AWS refused, if something is left or a search has
+    failed.
     """
     search, report = TagSearch(client, run_id, scope, home=home, spare=spare), progress or (lambda line: None)
     destroyed = _Sweep(client, run_id, journal, deadline, report, search, spare_kept=spare_kept).run()
     if unsearched := "\n".join(search.unsearched.values()):
-        if strict:
-            raise TeardownError(f"run {run_id} may have more than the {len(destroyed)} deleted resources: {unsearched}")
-        logger.warning("warning: %s may have left resources of other kinds: %s", run_id, unsearched)
+        raise TeardownError(f"run {run_id} may have more than the {len(destroyed)} deleted resources: {unsearched}")
     return destroyed
 
 

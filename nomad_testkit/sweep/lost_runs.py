@@ -64,8 +64,8 @@ def find_lost(
     a run that has nothing else left counts as created at the end of the day in its id, or at its expiry if earlier.
 
     A region that refuses, for instance by a policy of the organisation, does not stop the search: a line about it is
-    added to `unasked`. Raise TeardownError if every region refused. A tag index that cannot be read is reported in
-    the same way, but all else in its region is still searched. `home` is that of `TagSearch`.
+    added to `unasked`. Raise TeardownError if every region refused. An index or a service that cannot be searched is
+    reported in the same way, but all else in its region is still searched. `home` is that of `TagSearch`.
     """
     now = now or datetime.now(UTC)
     runs: dict[str, dict[str, list[Resource]]] = {}
@@ -130,7 +130,6 @@ def destroy_lost(
                 spare_kept=True,
                 scope=Scope.SERVICES,
                 home=home,
-                strict=True,
                 spare=spare,
             )
         except TeardownError as error:

@@ -7,7 +7,6 @@ scaling groups, roles and users. So it only names candidates, which the service 
 from __future__ import annotations
 
 import enum
-import logging
 from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import suppress
 from dataclasses import replace
@@ -29,10 +28,9 @@ from nomad_testkit.sweep.service_kinds import (
     kind_of,
 )
 from nomad_testkit.targets.aws import account
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, retry_transient
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, is_denied, retry_transient
+from nomad_testkit.targets.aws.required_reads import TAG_INDEX
 from nomad_testkit.wait import Deadline
-
-logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -42,6 +40,7 @@ Clients = Callable[[str], Any]
 HOME = "us-east-1"
 """The only region whose index shows global services, such as Route 53."""
 _INVENTORY_TYPES = {kind.noun.replace("_", "-") for kind in KINDS.values()}
+_NOT_INDEXED = (ROLE, "IAM user")
 _NOT_DELETED = "sweep does not delete this kind"
 _UNCONFIRMED = "if it no longer exists, remove its tag with `aws resourcegroupstaggingapi untag-resources`"
 
@@ -83,12 +82,11 @@ class TagSearch:
         self._client, self._run_id, self.scope, self._home, self._iam = client, run_id, scope, home, iam
         self.spare = spare
         self.unsearched: dict[str, str] = {}
-        """Why an index could not be read, by what it shows."""
+        """Why something could not be searched, by its description. The search is complete only if this is empty."""
         self._arns: dict[str, str] = {}
         """The ARNs of EC2's resources in the index, by id."""
         self._unindexed: dict[str, datetime | None] | None = None
         """The candidates that the services have listed, with their creation times."""
-        self._warned: set[str] = set()
         self._deadline: Deadline | None = None
 
     def find(self, deadline: Deadline | None = None) -> list[Resource]:
@@ -96,9 +94,9 @@ class TagSearch:
         if self.scope is Scope.MODULES:
             return []
         self._deadline = deadline
-        indexed = self._index("all services", self._client)
+        indexed = self._index("the tag index of all services", self._client)
         if self._home is not None:
-            shown = self._index(f"global services in {HOME}", self._home)
+            shown = self._index(f"the tag index of global services in {HOME}", self._home)
             indexed |= {arn: tags for arn, tags in shown.items() if _is_global(arn) and ":s3:" not in arn}
         of_ec2 = {arn: tags for arn, tags in indexed.items() if arn.split(":")[2] == "ec2"}
         self._arns |= {arn.rpartition("/")[2]: arn for arn in of_ec2}
@@ -121,10 +119,17 @@ class TagSearch:
         deadline = self._deadline.child(RETRY_SECONDS) if self._deadline else None
         return retry_transient("a search by tag", call, deadline=deadline)
 
-    def _warn(self, what: str, error: Exception) -> None:
-        if what not in self._warned:
-            self._warned.add(what)
-            logger.warning("warning: %s: %s", what, describe_error(error))
+    def _note_failure(self, what: str, error: Exception, action: str = "it") -> None:
+        remedy = f"; allow {action}, as the policy of `nomad-testkit iam-policy` does" if is_denied(error) else ""
+        self.unsearched.setdefault(what, f"{what} could not be searched: {describe_error(error)}{remedy}")
+
+    def _note_failed_listing(self, kind: str, error: Exception) -> None:
+        """Record that a service has not listed a kind, unless it is denied and the index covers that kind.
+
+        The bundled policies leave the other services to the permissions of the Terraform that creates such resources.
+        """
+        if kind in _NOT_INDEXED or not is_denied(error):
+            self._note_failure(f"each {kind}", error)
 
     def _is_wanted(self, tags: Tags) -> bool:
         value = tag_value(tags, RUN_TAG)
@@ -138,10 +143,7 @@ class TagSearch:
         try:
             listed = self._ask(lambda: [one for page in pages for one in page.get("ResourceTagMappingList", ())])
         except AWS_ERRORS as error:
-            self.unsearched[what] = (
-                f"the tag index of {what} could not be searched: {describe_error(error)}; allow tag:GetResources, as "
-                "the policy of `nomad-testkit iam-policy` does"
-            )
+            self._note_failure(what, error, TAG_INDEX)
             return {}
         return {one["ResourceARN"]: one["Tags"] for one in listed if self._is_wanted(one.get("Tags", ()))}
 
@@ -166,11 +168,11 @@ class TagSearch:
         try:
             listed = self._ask(partial(ec2_kinds.described, ec2, kind.noun, filters))
         except AWS_ERRORS as error:
-            if kind.kind != INTERFACE:
+            if kind.kind == INTERFACE:  # the index also shows those of every terminated host
+                self._note_failure(f"each {INTERFACE}", error)
+            else:
+                self._note_failed_listing(kind.kind, error)
                 yield from (_unconfirmed(kind.kind, arn, tags, error) for arn, tags in candidates.items())
-            elif candidates:
-                # The index shows those of every terminated host. A real one keeps its security group from going.
-                self._warn("network interfaces were not checked", error)
             return
         for facts in listed:
             tags, name = facts.get("Tags", facts.get("TagSet", ())), facts.get(kind.key, "")
@@ -191,8 +193,7 @@ class TagSearch:
             try:
                 listed = self._ask(partial(self._every, kind, *kind.every))
             except AWS_ERRORS as error:
-                if kind.kind in (ROLE, "IAM user"):  # the index shows the others
-                    self._warn(f"{kind.kind}s were not searched", error)
+                self._note_failed_listing(kind.kind, error)
                 continue
             yield from ((arn, created) for arn, created in listed if created is None or created >= since)
 
@@ -224,7 +225,7 @@ class TagSearch:
                 return None
             if indexed_tags:
                 return _unconfirmed(kind.kind, arn, indexed_tags, error)
-            self._warn(f"not every {kind.kind} could be checked for the tag", error)
+            self._note_failed_listing(kind.kind, error)
             return None
         if not self._is_wanted(tags):
             return None

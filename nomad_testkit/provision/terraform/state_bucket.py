@@ -11,22 +11,23 @@ import json
 import os
 import zipfile
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit.errors import DeployError, TeardownError
+from nomad_testkit.errors import DeployError, PreflightError, Requirement, TeardownError
 from nomad_testkit.files.private import private_folder, write_private
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.workspace import PLAN, STATE, Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG, tag_list
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, code_of, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, code_of, describe_error, is_denied
 from nomad_testkit.targets.base import Target, is_real_account
 from nomad_testkit.wait import repeating
 
+BUCKET_PREFIX = "nomad-testkit-state-"
 INTERVAL = 0.5
 """Seconds between two looks at the state file. The sweep finds by tag what a lost machine had not uploaded yet."""
 _ARCHIVE, _TARGET = "workspace.zip", "target.json"
@@ -34,7 +35,6 @@ _MARK = "state-bucket"
 """A file beside the workspace's note, if the run may have a bucket."""
 _LAST = "last"
 """In the metadata of a state that was uploaded after Terraform had ended."""
-_DENIED = ("AccessDenied", "403")
 _MISSING = ("NoSuchBucket", "NoSuchKey", "404")
 
 
@@ -50,7 +50,7 @@ class _Bucket:
 
     @property
     def name(self) -> str:
-        return f"nomad-testkit-state-{self.account}-{self.run_id}"
+        return f"{BUCKET_PREFIX}{self.account}-{self.run_id}"
 
     def call(self, operation: str, **request: Any) -> Any:
         # Another account may own a bucket of this name; it must neither get secrets nor supply a configuration.
@@ -79,12 +79,15 @@ class _Bucket:
 def state_kept(workspace: Workspace, context: Context) -> Iterator[None]:
     """Upload a run's workspace, then its state whenever that changes during the block; not for an embedded EC2.
 
-    Raise DeployError, before the block, if AWS fails. Credentials that may not create the bucket only get a warning.
+    Raise as `create_bucket`, before the block.
     """
-    bucket = _created(context) if is_real_account(context.target) else None
-    if bucket is None:
+    if not is_real_account(context.target):
         yield
         return
+    create_bucket(context)
+    with _storing():
+        bucket = _Bucket.of(context.target.client, context.run.run_id)
+        bucket.call("put_object", Key=_ARCHIVE, Body=_packed(context.run.folder / FOLDER, context.target))
     uploaded = b""
 
     def upload(*, last: bool = False) -> None:
@@ -105,28 +108,51 @@ def state_kept(workspace: Workspace, context: Context) -> Iterator[None]:
         upload(last=True)
 
 
-def _created(context: Context) -> _Bucket | None:
+def create_bucket(context: Context) -> None:
+    """Create the run's bucket unless it has one, and prove that a state can be stored, read and deleted there.
+
+    S3 has no dry run, so this is a run's first resource. Raise PreflightError if a call is denied, else DeployError.
+    """
     run, target = context.run, context.target
-    mark = run.folder / FOLDER / _MARK
-    try:
-        bucket, is_new = _Bucket.of(target.client, run.run_id), not mark.exists()
-        if is_new:
-            write_private(mark, "")
+    if has_bucket(run):
+        return
+    mark = private_folder(run.folder / FOLDER) / _MARK
+    with _storing():
+        bucket = _Bucket.of(target.client, run.run_id)
+        write_private(mark, "")
+        try:
             bucket.create(target.region, context.tags)
-        bucket.call("put_object", Key=_ARCHIVE, Body=_packed(run.folder / FOLDER, target))
+            bucket.call("delete_object", Key=STATE)  # first, so that nothing is stored that cannot be deleted
+        except AWS_ERRORS as error:
+            # The teardown would fail, since it deletes the objects first.
+            with suppress(*AWS_ERRORS):
+                if not (is_denied(error) and getattr(error, "operation_name", "") == "CreateBucket"):
+                    bucket.call("delete_bucket")
+                mark.unlink()
+            raise
+        bucket.call("put_object", Key=_ARCHIVE, Body=b"")
+        bucket.read(_ARCHIVE)
+    context.progress(f"the Terraform state, which contains secrets, is kept in the private bucket {bucket.name}")
+
+
+def has_bucket(run: Run) -> bool:
+    """Return whether a run may have a bucket."""
+    return (run.folder / FOLDER / _MARK).exists()
+
+
+@contextmanager
+def _storing() -> Iterator[None]:
+    try:
+        yield
     except AWS_ERRORS as error:
-        if code_of(error) not in _DENIED:
+        if not is_denied(error):
             raise DeployError(f"the Terraform state cannot be kept in S3: {describe_error(error)}") from error
-        if getattr(error, "operation_name", "") == "CreateBucket":
-            mark.unlink()
-        context.progress(
-            f"warning: the Terraform state is only on this machine ({describe_error(error)}); if that is lost, `sweep` "
-            "finds only what has the run's tag. Update the policy (`nomad-testkit iam-policy --terraform`)"
+        missing = Requirement(
+            f"the permission to keep the Terraform state in S3, from which another machine can destroy the run "
+            f"({describe_error(error)})",
+            "allow it, as the policy does that `nomad-testkit iam-policy --terraform` prints",
         )
-        return None
-    if is_new:
-        context.progress(f"the Terraform state, which contains secrets, is kept in the private bucket {bucket.name}")
-    return bucket
+        raise PreflightError([missing], where="the AWS role or user") from error
 
 
 def _packed(top: Path, target: Target) -> bytes:
@@ -146,11 +172,11 @@ def _packed(top: Path, target: Target) -> bytes:
 
 def delete_state(run: Run, target: Target) -> list[str]:
     """Delete the bucket of a run whose state is empty, and return its description. Raise TeardownError."""
-    if not (mark := run.folder / FOLDER / _MARK).exists():
+    if not has_bucket(run):
         return []
     with aws_errors_as(TeardownError, f"the bucket with the state of {run.run_id} is left"):
         gone = _delete(_Bucket.of(target.client, run.run_id))
-    mark.unlink()
+    (run.folder / FOLDER / _MARK).unlink()
     return gone
 
 
@@ -167,7 +193,7 @@ def _delete(bucket: _Bucket) -> list[str]:
 
 
 def restored(run_id: str, client: Callable[[str], Any], endpoint_url: str | None) -> Run | None:
-    """Make a run of another machine one of this machine's, from its bucket; None if it has none that can be read.
+    """Make a run of another machine one of this machine's, from its bucket; None if it has no state there.
 
     Raise TeardownError if AWS fails.
     """
@@ -178,8 +204,6 @@ def restored(run_id: str, client: Callable[[str], Any], endpoint_url: str | None
             _delete(bucket)
             return None
     except AWS_ERRORS as error:
-        if code_of(error) in _DENIED:  # the sweep lists a bucket that stays
-            return None
         raise TeardownError(f"the Terraform state of {run_id} cannot be read: {describe_error(error)}") from error
     run = Run.again(run_id)
     with zipfile.ZipFile(io.BytesIO(packed[0])) as archive:

@@ -22,6 +22,9 @@ NOT_FOUND = frozenset({"InvalidAMIID.Unavailable", "NoSuchEntity"})
 """AWS's codes for a missing resource, besides those that end in ``NotFound`` or ``NotFoundException``
 (https://docs.aws.amazon.com/AWSEC2/latest/APIReference/errors-overview.html)."""
 
+DENIED = frozenset({"AccessDenied", "AccessDeniedException", "UnauthorizedOperation"})
+"""AWS's codes for a call that the caller's policies do not allow."""
+
 THROTTLED = frozenset(
     {
         "BandwidthLimitExceeded",
@@ -78,6 +81,11 @@ def is_not_found(error: Exception) -> bool:
     gone = code_of(error) == "ValidationError" and "not found" in describe_error(error).lower()
     code = code_of(error)
     return gone or code in NOT_FOUND or code.endswith(("NotFound", "NotFoundException"))
+
+
+def is_denied(error: Exception) -> bool:
+    """Return whether a call failed because the caller lacks a permission."""
+    return code_of(error) in DENIED
 
 
 def is_in_use(error: Exception) -> bool:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from nomad_testkit.errors import Requirement
 from nomad_testkit.runs.tags import RUN_TAG, tag_specification
 from nomad_testkit.targets.aws.account import Identity
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
+from nomad_testkit.targets.aws.errors import AWS_ERRORS, DENIED, code_of, describe_error
 from nomad_testkit.targets.aws.policy import needed_permissions, seen_calls
 from nomad_testkit.targets.base import LaunchRequest
 
@@ -28,25 +28,10 @@ _POLICY_REMEDY = (
     'give the example\'s module what the policy requires, such as metadata_http_tokens = "required", '
     "root_volume_encrypted = true or tags, or ask who manages the policies of the account"
 )
-_EXAMPLE_RUN = "nt-20000101-000000"
+EXAMPLE_RUN = "nt-20000101-000000"
 """The id of a run that never exists: a dry run creates nothing."""
-_DENIED = frozenset({"UnauthorizedOperation", "AccessDenied", "AccessDeniedException"})
 _EXPLICITLY = "explicit deny"
 """Part of AWS's answer if a policy denies a call, and not only lacks a permission."""
-_SINCE_0_1 = {
-    "autoscaling:DescribeLaunchConfigurations": "the audit does not check the AMI of a launch configuration",
-    "autoscaling:DescribeLifecycleHooks": "the audit does not check whether clients are drained",
-    "autoscaling:TerminateInstanceInAutoScalingGroup": "a rollout cannot replace hosts",
-    "ec2:DescribeLaunchTemplateVersions": "the audit does not check the AMI of a launch template",
-    "ec2:DescribeInstanceTypeOfferings": "zones without the instance type are not left out",
-    "ec2:DescribeNetworkAcls": "errors do not name network ACLs that block traffic",
-    "ec2:DescribeNetworkInterfaces": "the teardown cannot confirm that a network interface is gone",
-    "ec2:DescribeRouteTables": "public subnets cannot be told from private ones, in which nothing reaches the hosts",
-    "iam:ListUserTags": "the sweep does not find IAM users",
-    "iam:ListUsers": "the sweep does not find IAM users",
-    "tag:GetResources": "the teardown and the sweep cannot search other services for a run's resources",
-}
-"""Calls that the policy of release 0.1 does not allow, and what is lost without them."""
 _WOULD_SUCCEED = "DryRunOperation"
 _PASSES = frozenset({"InternalError", "RequestLimitExceeded", "ServiceUnavailable", "Unavailable"})
 # Nobody's key: a dry run does not import it.
@@ -81,13 +66,11 @@ def missing_permissions(
     """
     tried = dict(_dry_runs(client("ec2"), vpc_id, remark))
     denied = _simulated(client("iam"), identity, region, context or {}, remark)
-    optional = {*seen_calls("preflight", "faults")} - {*seen_calls("runs")} - _SINCE_0_1.keys()
-    for action in sorted({action for action, _ in denied} & _SINCE_0_1.keys()):
-        remark(f"{action} is not allowed: {_SINCE_0_1[action]}; update the policy (`nomad-testkit iam-policy`)")
+    optional = {*seen_calls("preflight", "faults")} - {*seen_calls("runs")}
     if besides := sorted({action for action, _ in denied} & optional):
         remark(f"not allowed, but only tests of faults and this preflight need it: {', '.join(besides)}")
     allowed = {action for action, said in tried.items() if said == _WOULD_SUCCEED}
-    denied = {key: why for key, why in denied.items() if key[0] not in optional | allowed | _SINCE_0_1.keys()}
+    denied = {key: why for key, why in denied.items() if key[0] not in optional | allowed}
     known = {action for action, _ in denied}
     for action, said in tried.items():
         if action not in allowed | known:
@@ -118,29 +101,30 @@ def launch_refusals(ec2: Any, launches: Sequence[LaunchRequest], remark: Progres
                 **{"TagSpecifications": _tagged("instance", "volume", "network-interface"), **launch.options},
             )
             code, said = _dry(try_it)
+            short = without_encoded_message(said)
             # Report the same refusal of a group once, with its first subnet.
-            if _short(said) in reported:
+            if short in reported:
                 continue
-            reported.add(_short(said))
+            reported.add(short)
             what = (
                 f"{launch.count} x {launch.instance_type} of {launch.image_id} in {subnet.subnet_id} ({launch.group})"
             )
-            if code in _DENIED and _EXPLICITLY in said:
-                missing.append(Requirement(f"a launch of {what}: a policy denies it: {_short(said)}", _POLICY_REMEDY))
-            elif code in _DENIED or code in _PASSES:
-                remark(f"the launch of {what} could not be tried: {_short(said)}")
+            if code in DENIED and _EXPLICITLY in said:
+                missing.append(Requirement(f"a launch of {what}: a policy denies it: {short}", _POLICY_REMEDY))
+            elif code in DENIED or code in _PASSES:
+                remark(f"the launch of {what} could not be tried: {short}")
             elif code != _WOULD_SUCCEED:
                 missing.append(Requirement(f"a launch of {what}: EC2 refuses it: {said}", "change what it names"))
     return missing
 
 
 def _tagged(*kinds: str) -> list[dict[str, Any]]:
-    return [tag_specification(kind, {RUN_TAG: _EXAMPLE_RUN}) for kind in kinds]
+    return [tag_specification(kind, {RUN_TAG: EXAMPLE_RUN}) for kind in kinds]
 
 
 def _dry_runs(ec2: Any, vpc_id: str, remark: Progress) -> Iterator[tuple[str, str]]:
     """Try the creation of each EC2 resource with DryRun, and yield each action with the result."""
-    name = f"nomad-testkit-{_EXAMPLE_RUN}"
+    name = f"nomad-testkit-{EXAMPLE_RUN}"
     calls: Mapping[str, Callable[[], object]] = {
         "ec2:CreateSecurityGroup": lambda: ec2.create_security_group(
             DryRun=True, GroupName=name, Description=name, VpcId=vpc_id, TagSpecifications=_tagged("security-group")
@@ -157,8 +141,8 @@ def _dry_runs(ec2: Any, vpc_id: str, remark: Progress) -> Iterator[tuple[str, st
     }
     for action, call in calls.items():
         code, said = _dry(call)
-        if code == _WOULD_SUCCEED or code in _DENIED:
-            yield action, _short(said)
+        if code == _WOULD_SUCCEED or code in DENIED:
+            yield action, without_encoded_message(said)
         else:
             remark(f"{action} could not be tried: {said}")
 
@@ -173,7 +157,7 @@ def _dry(call: Callable[[], object]) -> tuple[str, str]:
     return _WOULD_SUCCEED, _WOULD_SUCCEED
 
 
-def _short(said: str) -> str:
+def without_encoded_message(said: str) -> str:
     """Remove the long encoded message, which only sts:DecodeAuthorizationMessage can read."""
     return said.partition(" Encoded authorization failure message")[0]
 
@@ -267,7 +251,7 @@ def _instance_of(pattern: str, account: str, region: str) -> str:
     parts = pattern.split(":", 5)
     parts[3] = region if parts[3] == "*" else parts[3]
     parts[4] = account if parts[4] == "*" else parts[4]
-    name = parts[5].replace("*-nt-????????-??????", f"nomad-{_EXAMPLE_RUN}").replace("*", _EXAMPLE_RUN)
+    name = parts[5].replace("*-nt-????????-??????", f"nomad-{EXAMPLE_RUN}").replace("*", EXAMPLE_RUN)
     return ":".join([*parts[:5], name])
 
 
@@ -279,7 +263,7 @@ def _context(
     for operator, keys in condition.items():
         for key, value in keys.items():
             if operator == "Null":
-                values[key] = _EXAMPLE_RUN
+                values[key] = EXAMPLE_RUN
             elif isinstance(value, str):
                 values[key] = _instance_of(value, account, region) if value.startswith("arn:") else value
             else:

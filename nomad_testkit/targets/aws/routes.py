@@ -10,12 +10,10 @@ from enum import Enum
 from ipaddress import IPv4Network, collapse_addresses
 from typing import Any
 
-from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of
 from nomad_testkit.targets.base import pages_of
 
 Facts = Mapping[str, Any]
 _EVERYWHERE = IPv4Network("0.0.0.0/0")
-_DENIED = ("UnauthorizedOperation", "AccessDenied")
 
 
 class Reach(Enum):
@@ -24,7 +22,7 @@ class Reach(Enum):
     PUBLIC = "public"
     """To an internet gateway."""
     UNKNOWN = "unknown"
-    """The table may not be read, or it leads through a firewall, or only some addresses have a route to a gateway."""
+    """No table was found, or it leads through a firewall, or only some addresses have a route to a gateway."""
     PRIVATE = "private"
     """To a NAT gateway, a transit gateway or the like: hosts get out, and their public addresses are of no use."""
     ISOLATED = "isolated"
@@ -37,14 +35,9 @@ class Reach(Enum):
 
 
 def reaches(ec2: Any, subnets: Sequence[Facts]) -> dict[str, Reach]:
-    """Map the ids of described subnets to their reach (DescribeRouteTables). Raise boto3's errors, but no denial."""
+    """Map the ids of described subnets to their reach (DescribeRouteTables). Raise boto3's errors."""
     vpcs = sorted({subnet["VpcId"] for subnet in subnets})
-    try:
-        pages = pages_of(ec2, "describe_route_tables", Filters=[{"Name": "vpc-id", "Values": vpcs}]) if vpcs else []
-    except AWS_ERRORS as error:
-        if code_of(error) not in _DENIED:
-            raise
-        pages = []  # the policies up to release 0.9 do not allow it
+    pages = pages_of(ec2, "describe_route_tables", Filters=[{"Name": "vpc-id", "Values": vpcs}]) if vpcs else []
     # A subnet without a table of its own has the main table of its VPC.
     tables = {
         table["VpcId"] if link.get("Main") else link.get("SubnetId"): table

@@ -19,6 +19,7 @@ from nomad_testkit.targets.aws.network import (
     unreachable_launches,
 )
 from nomad_testkit.targets.aws.profiles import handed_over
+from nomad_testkit.targets.aws.required_reads import require_reads
 from nomad_testkit.targets.aws.routes import Reach, reaches
 from nomad_testkit.targets.base import LaunchRequest, OnEc2, find_image, offering
 from nomad_testkit.targets.network import Network, Subnet
@@ -117,6 +118,7 @@ class AwsTarget(OnEc2):
 
     def _look(self, identity: Identity, progress: Progress, settings: Settings) -> None:
         """Check the network and permissions, and report them. Raise UsageError or PreflightError."""
+        require_reads(self.client, self.region)  # a real call cannot be wrong, so no setting skips these
         network = self.network()
 
         def remark(line: str) -> None:

@@ -154,14 +154,9 @@ def test_a_whole_run_needs_exactly_this_policy(lab: Lab, requests: list[AccessRe
         for action in statement["Action"]
         if not refused_by(without(statement["Sid"], action), action)
     ]
-    of_the_audit = [
-        "autoscaling:DescribeLaunchConfigurations",
-        "autoscaling:DescribeLifecycleHooks",
-        "ec2:DescribeLaunchTemplateVersions",
-    ]
-    of_the_sweep = ["ec2:DescribeNetworkInterfaces", "iam:ListUserTags", "iam:ListUsers"]
+    of_the_audit = ["autoscaling:DescribeLifecycleHooks"]
     not_embedded = ["pricing:GetProducts", "servicequotas:GetServiceQuota"]
-    assert needless == [("Read", action) for action in (*of_the_audit, *of_the_sweep, *not_embedded)]
+    assert needless == [("Read", action) for action in (*of_the_audit, *not_embedded)]
 
 
 @pytest.mark.parametrize(

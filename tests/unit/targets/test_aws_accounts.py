@@ -79,28 +79,6 @@ def test_a_condition_of_an_organization_is_no_denial(lab: Lab) -> None:
     assert "ec2:RunInstances" in line
 
 
-def test_the_policy_of_release_0_1_is_enough(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
-    policy = Path(__file__).parents[2] / "releases" / "0.1" / "iam-policy.json"
-    key = lab.user(policy.read_text(), name="ci-of-0-1")
-    for name, value in key.items():
-        monkeypatch.setenv(name.upper(), value)
-    said, _ = checked(lab, lambda call: None)
-    unknown = [line for line in said if "update the policy" in line]
-    assert [line.split()[2] for line in unknown] == [
-        "autoscaling:DescribeLaunchConfigurations",
-        "autoscaling:DescribeLifecycleHooks",
-        "autoscaling:TerminateInstanceInAutoScalingGroup",
-        "ec2:DescribeInstanceTypeOfferings",
-        "ec2:DescribeLaunchTemplateVersions",
-        "ec2:DescribeNetworkAcls",
-        "ec2:DescribeNetworkInterfaces",
-        "ec2:DescribeRouteTables",
-        "iam:ListUserTags",
-        "iam:ListUsers",
-        "tag:GetResources",
-    ]
-
-
 def test_a_launch_is_tried_as_it_will_be_made_and_a_policy_against_it_is_an_error(lab: Lab) -> None:
     denial = "You are not authorized to perform this operation. User: u is not authorized to perform: ec2:RunInstances"
 
@@ -310,6 +288,7 @@ def test_a_recorded_account_can_be_replayed_and_has_no_secrets(lab: Lab, tmp_pat
         session = AwsSession(REGION, endpoint_url=aws.url)
         assert session.identity().account == ACCOUNT
         assert session.client("ec2").describe_vpcs()["Vpcs"] == vpcs
+        session.client("ec2").describe_security_groups()  # the preflight's call
         with pytest.raises(ClientError, match=r"InvalidGroup\.NotFound"):
             session.client("ec2").describe_security_groups()
 

@@ -27,7 +27,6 @@ from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.targets import Target, open_target
 from nomad_testkit.targets.aws.network import chosen_network
-from nomad_testkit.targets.aws.policy import policy_file
 from nomad_testkit.targets.aws.routes import Reach, reach_of
 
 pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
@@ -126,19 +125,6 @@ def test_without_a_public_subnet_a_cluster_needs_a_jump_host(vpc: Vpc, tmp_path:
     assert any(f"no subnet of {vpc.id} is public" in line for line in said)
     with opened(vpc, **JUMP) as target:
         assert deployable(target, tmp_path / "example") == [private]
-
-
-def test_a_policy_without_route_tables_keeps_working(
-    lab: Lab, vpc: Vpc, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    said: list[str] = []
-    public, _ = vpc.tiers("a")
-    vpc.ec2.modify_subnet_attribute(SubnetId=public["a"], MapPublicIpOnLaunch={"Value": True})
-    for name, value in lab.user(policy_file().read_text().replace('"ec2:DescribeRouteTables",', "")).items():
-        monkeypatch.setenv(name.upper(), value)
-    with opened(vpc, said) as target:
-        assert deployable(target, tmp_path / "example") == [public["a"]]
-    assert any("ec2:DescribeRouteTables is not allowed" in line for line in said)
 
 
 def test_a_single_host_skips_a_zone_without_its_type(lab: Lab, vpc: Vpc) -> None:
