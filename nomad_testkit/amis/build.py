@@ -52,8 +52,10 @@ from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.sweep.other_regions import copy_clients, destroy_copies, note_regions
 from nomad_testkit.sweep.packer_leftovers import ami_name, untagged
 from nomad_testkit.targets import remedy_for_ami, without_stored_ami
+from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error, is_not_found, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
+from nomad_testkit.targets.aws.required_reads import require_reads
 from nomad_testkit.targets.aws.target import AwsTarget
 from nomad_testkit.targets.base import LaunchRequest, Target, find_image, is_real_account, offering, snapshots_of
 from nomad_testkit.targets.login.description import Login
@@ -122,6 +124,9 @@ def built(
     for placed in checked.placements.values() if checked else ():
         for line in placed.lines:
             progress(line)
+    # The teardown also searches the regions that get a copy.
+    for region in sorted({*checked.regions} - {target.region, ""}) if checked else ():
+        require_reads(account.clients(region, endpoint_url=target.endpoint_url), region)
     simulated = Simulated(target, progress)
     with (
         _cause_last(),

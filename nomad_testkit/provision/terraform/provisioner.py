@@ -22,7 +22,7 @@ from nomad_testkit.provision.ec2 import Ec2Provisioner
 from nomad_testkit.provision.tag_in_use import claim_tags, refuse_tags_in_use
 from nomad_testkit.provision.terraform.account.setup import homes, release_setup, uses_setup, with_setup
 from nomad_testkit.provision.terraform.config.roles import is_bastion
-from nomad_testkit.provision.terraform.deploy import KIND, apply_terraform, destroy_terraform, made_by_terraform
+from nomad_testkit.provision.terraform.deploy import apply_terraform, destroy_terraform, made_by_terraform
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.adopted import adopted_names
 from nomad_testkit.provision.terraform.guards.auto_join import terraform_tags
@@ -33,10 +33,12 @@ from nomad_testkit.provision.terraform.hosts.login import with_login
 from nomad_testkit.provision.terraform.hosts.role_discovery import await_roles
 from nomad_testkit.provision.terraform.secrets import FOLDER, NOTE, remember_secrets
 from nomad_testkit.provision.terraform.state import Applied, State
+from nomad_testkit.provision.terraform.state_bucket import create_bucket, delete_state, has_bucket
 from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
-from nomad_testkit.sweep.tag_search import Scope, home_clients
+from nomad_testkit.sweep.tag_search import HOME, Scope, home_clients
+from nomad_testkit.targets.aws.required_reads import TAG_INDEX, require_reads
 from nomad_testkit.targets.base import is_real_account
 from nomad_testkit.wait import Deadline
 
@@ -62,8 +64,8 @@ class Terraform(Ec2Provisioner):
 
     @classmethod
     def owns(cls, run: Run) -> bool:
-        """Return whether the run has a copy of a configuration."""
-        return (run.folder / FOLDER / NOTE).exists() or uses_setup(run)
+        """Return whether the run has a copy of a configuration, or a bucket for one."""
+        return (run.folder / FOLDER / NOTE).exists() or uses_setup(run) or has_bucket(run)
 
     @classmethod
     def seconds(cls, settings: Settings) -> float:
@@ -75,6 +77,10 @@ class Terraform(Ec2Provisioner):
         """Check a configuration, and apply it; raise as `apply_terraform`."""
         assert isinstance(example, TerraformExample)
         self.target.check_capacity(None, progress=context.progress)
+        if is_real_account(self.target):
+            if home := home_clients(self.target.region, self.target.endpoint_url):
+                require_reads(home, HOME, [TAG_INDEX])
+            create_bucket(context)
         example = with_setup(example, context, deadline, step)
         tags = terraform_tags(example)
         if not is_real_account(self.target):  # on AWS the plan tells more, and all refusals are reported together
@@ -136,15 +142,14 @@ class Terraform(Ec2Provisioner):
             except TeardownError as left:
                 error.add_note(f"Then what has the run's tag was swept: {left}")
             raise
+        gone += delete_state(self.run, self.target)  # a run that ended before its copy was made has only the bucket
         return [*gone, *self._sweep(progress), *release_setup(self.run, self.target, progress)]
 
     def _sweep(self, progress: Progress) -> list[str]:
         if not is_real_account(self.target):
             return self.sweep(progress)
         home = home_clients(self.target.region, self.target.endpoint_url)
-        return self.sweep(
-            progress, Scope.SERVICES, home=home, strict=_may_have_strays(self.run), spare=adopted_names(self.run)
-        )
+        return self.sweep(progress, Scope.SERVICES, home=home, spare=adopted_names(self.run))
 
     @classmethod
     def save_evidence(cls, run: Run, folder: Path) -> None:
@@ -180,11 +185,3 @@ class Terraform(Ec2Provisioner):
                 f"{run.run_id}: the embedded EC2 has ended, but Terraform's state lists resources outside it: "
                 f"{', '.join(left)}. Its state is below {run.folder}: destroy them, then remove that folder"
             )
-
-
-def _may_have_strays(run: Run) -> bool:
-    """Return whether an apply has begun but not finished, so that its state may lack resources."""
-    try:
-        return any(entry.kind == KIND for entry in run.journal.entries()) and "hosts" not in run.description()
-    except TestkitError:
-        return True

@@ -118,7 +118,7 @@ class Workspace:
         folder = run_folder / FOLDER
         top = root(configuration.folder)
         _refuse_large(configuration.folder, top)
-        folder.mkdir(mode=0o700)
+        folder.mkdir(mode=0o700, exist_ok=True)
         # As deep as the configuration's relative paths lead up, so that what it writes stays in the run's folder.
         copy = folder / _SOURCE / top.relative_to(reach(configuration.folder))
         with errors_as(ExampleError, f"{top} cannot be copied to {copy}", shutil.Error, OSError):

@@ -8,13 +8,14 @@ from typing import Any
 
 import pytest
 from account_run import AccountTarget
+from faulty_api import REFUSED, Failing, faults, refusal
 from moto_account import RUN, RUN_TAG, launch, make_client, of_run, snapshots
 
 from nomad_testkit.amis.build import built
 from nomad_testkit.amis.packer import program as packer
 from nomad_testkit.amis.packer.choice import Choice
 from nomad_testkit.amis.packer.outline import Outline
-from nomad_testkit.errors import PackerError, UsageError
+from nomad_testkit.errors import PackerError, PreflightError, UsageError
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import IMAGE, KEY_PAIR, SNAPSHOT, tag_value
 from nomad_testkit.settings import Settings
@@ -121,6 +122,17 @@ def test_a_newer_packer_builds_what_an_outdated_one_does_not_know(
     monkeypatch.setattr(packer, "validate", validate)
     with build():
         assert tried == ["1.6.6", "1.7.0"]
+
+
+def test_a_build_is_refused_if_a_region_of_its_copies_cannot_be_searched(build: Callable[..., Any]) -> None:
+    before = everything()
+    with (
+        faults(partial(make_client, region=REGIONS[1]), Failing(refusal(*REFUSED), only="DescribeSnapshots")),
+        pytest.raises(PreflightError, match=r"(?s)us-west-2.*ec2:DescribeSnapshots"),
+        build(),
+    ):
+        pytest.fail("it was built")
+    assert (everything(), Run.every()) == (before, [])
 
 
 def test_a_refused_template_creates_nothing(build: Callable[..., Any]) -> None:
