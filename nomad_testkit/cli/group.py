@@ -43,7 +43,8 @@ def with_own_options(text: str) -> str:
     >>> with_own_options("--nomad-aws-account, nomad_aws_max_time")
     '--aws-account, --aws-max-time'
     """
-    text = re.sub(r"\bnomad_aws_\w+", lambda key: f"--{key[0].replace('_', '-')}", text)
+    key_without_file = r"\bnomad_aws_\w+\b(?! in \S+\.(?:ini|toml|cfg)\b)"
+    text = re.sub(key_without_file, lambda key: f"--{key[0].replace('_', '-')}", text)
     return re.sub(
         r"--nomad-(?=(?:aws-|(?:ami|(?:from-)?infrastructure|region|target|var|allow-outside|provider-version)\b))",
         "--",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -12,11 +13,13 @@ import click
 
 from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import json_option, main, say, say_json
-from nomad_testkit.cli.options import AGE, say_ignored
-from nomad_testkit.errors import TestkitError, WaitTimeout, full_message
+from nomad_testkit.cli.options import AGE, SettingValue, repository_files, say_ignored
+from nomad_testkit.errors import TeardownError, TestkitError, UsageError, WaitTimeout, full_message
 from nomad_testkit.files.scratch import remove_abandoned
 from nomad_testkit.runs.run import Run
+from nomad_testkit.settings import Settings, table
 from nomad_testkit.settings.durations import has_units
+from nomad_testkit.settings.ini_files import KEYS, IniFiles
 from nomad_testkit.targets.source import is_connected
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
@@ -25,6 +28,7 @@ if TYPE_CHECKING:
     from nomad_testkit.sweep.tag_search import Clients
 
 _HOUR = 3600
+_ACCOUNT = KEYS["nomad_aws_account"]
 
 
 def _minimum_age(ctx: click.Context, param: click.Parameter, text: str | None) -> float | None:
@@ -72,10 +76,10 @@ def _minimum_age(ctx: click.Context, param: click.Parameter, text: str | None) -
 )
 @click.option(
     "--aws-account",
-    envvar="NOMAD_TESTKIT_AWS_ACCOUNT",
     metavar="ID",
-    help="The only account in which --older-than and --expired may destroy anything. Without it, the current "
-    "credentials' account is swept, with a warning.",
+    type=SettingValue(_ACCOUNT),
+    help="The only AWS account in which anything is destroyed; --older-than and --expired require it. Environment: "
+    f"{_ACCOUNT.variable}. Ini key: {_ACCOUNT.key}.",
 )
 @json_option
 def sweep(
@@ -94,22 +98,22 @@ def sweep(
     """
     outcomes = _Outcomes(as_json, None if dry_run else wait)
     if older_than is not None or expired:
-        given = {"nomad_aws_account": aws_account, "nomad_region": regions}
-        say_ignored([key for key, value in given.items() if not value], "--aws-account and --region limit a sweep")
-        if not endpoint_url:
-            _look_at_account(aws_account, dry_run=dry_run, region=regions[0] if regions else None)
+        say_ignored([] if regions else ["nomad_region"], "--region limits a sweep")
+        _look_at_account(_account_settings(aws_account), regions, endpoint_url, dry_run=dry_run)
         age = None if older_than is None else timedelta(seconds=older_than)
         _sweep_account(outcomes, age, expired, dry_run, regions, endpoint_url)
         return
     if regions or endpoint_url:
         raise click.UsageError("--region and --endpoint-url require --expired or --older-than, such as --older-than 6h")
+    is_on_aws = any(_account_of(description) for _, description in Run.described())
+    named = _account_settings(aws_account) if is_on_aws else Settings()
     if not dry_run:
         remove_abandoned()
     tried: set[str] = set()
-    _sweep_machine(outcomes, tried, dry_run=dry_run)
+    _sweep_machine(outcomes, tried, named, dry_run=dry_run)
     if outcomes.wait is not None:
         _await_release(lambda: [run for run in _deployed() if run.used], outcomes.wait)
-        _sweep_machine(outcomes, tried, dry_run=dry_run)
+        _sweep_machine(outcomes, tried, named, dry_run=dry_run)
     outcomes.end("clusters", [run for run in _deployed() if run.run_id not in tried])
 
 
@@ -130,18 +134,38 @@ def _await_release(in_use: Callable[[], Sequence[Run]], seconds: float) -> None:
         wait_until("the runs to be released", probe, deadline=Deadline.after(seconds), on_pending=say)
 
 
-def _sweep_machine(outcomes: _Outcomes, tried: set[str], *, dry_run: bool) -> None:
+def _sweep_machine(outcomes: _Outcomes, tried: set[str], named: Settings, *, dry_run: bool) -> None:
     """Destroy the runs that are neither in use nor `tried`, and add them to that set."""
     for run in [run for run in _deployed() if not run.used and run.run_id not in tried]:
         tried.add(run.run_id)
-        if dry_run:
-            left = "".join(f"\n  {entry.kind} {entry.name}" for entry in run.journal.left())
-            outcomes.add(run.run_id, f"{run.run_id} would be destroyed{left}")
-            continue
         try:
-            outcomes.add(run.run_id, destroy_run(run))
+            _refuse_run_elsewhere(run, named)
+            if dry_run:
+                left = "".join(f"\n  {entry.kind} {entry.name}" for entry in run.journal.left())
+                outcomes.add(run.run_id, f"{run.run_id} would be destroyed{left}")
+            else:
+                outcomes.add(run.run_id, destroy_run(run))
         except TestkitError as error:
             outcomes.add(run.run_id, f"{run.run_id}: {full_message(error)}", failed=True)
+
+
+def _account_of(description: Mapping[str, Any]) -> str | None:
+    """Return the AWS account that was named for a run's deployment; None for a run that is not on AWS."""
+    account: str | None = description.get("target", {}).get("account")
+    return account
+
+
+def _refuse_run_elsewhere(run: Run, named: Settings) -> None:
+    """Raise UsageError if an account is named, and the run is in another.
+
+    Without one, the account that was named for the deployment counts; the target compares the credentials with that.
+    """
+    account = _account_of(run.description())
+    if account and named.aws_account not in (None, account):
+        raise UsageError(
+            f"not destroyed, since it is in the account {account}, and {named.source('aws_account')} names "
+            f"{named.aws_account}; pass --aws-account {account}"
+        )
 
 
 class _Outcomes:
@@ -172,22 +196,23 @@ class _Outcomes:
             raise click.ClickException(f"{failed} of {len(self.runs)} {runs} could not be destroyed")
 
 
-def _look_at_account(named: str | None, *, dry_run: bool, region: str | None) -> None:
-    """Print the account to be swept. Raises UsageError if it is not the one that the user named."""
-    from nomad_testkit.settings import Settings
+def _account_settings(given: str | None) -> Settings:
+    """Load only the account, from the option, the environment or the ini files: no other setting may stop a sweep."""
+    environ = {_ACCOUNT.variable: os.environ.get(_ACCOUNT.variable, "")}
+    others = [setting.name for setting in table() if setting.name != _ACCOUNT.name]
+    is_given = given or environ[_ACCOUNT.variable].strip()
+    ini = IniFiles({}) if is_given else repository_files()
+    return ini.settings({_ACCOUNT.key: given}, environ, skip=others)
+
+
+def _look_at_account(named: Settings, regions: Sequence[str], endpoint_url: str | None, *, dry_run: bool) -> None:
+    """Print the account to be swept. Raises UsageError unless the user has named it, or only wants a list."""
     from nomad_testkit.targets.aws.account import AwsSession, home_region
     from nomad_testkit.targets.aws.target import refuse_another_account
 
-    settings = Settings.load(options={"nomad_aws_account": named})
-    identity = AwsSession(region or home_region()).identity()
-    if settings.aws_account is not None and not dry_run:
-        refuse_another_account(identity, settings, done="destroyed", purpose="runs may be swept")
-    elif not dry_run:  # as cron jobs of release 0.1 do
-        account = identity.account
-        say(
-            f"warning: found no --aws-account; sweeping {account}, the account of these credentials. To protect "
-            f"other accounts, add --aws-account {account}, or set NOMAD_TESTKIT_AWS_ACCOUNT"
-        )
+    identity = AwsSession(regions[0] if regions else home_region(), endpoint_url=endpoint_url).identity()
+    if not dry_run:
+        refuse_another_account(identity, named, done="destroyed", purpose="runs may be swept")
     say(f"searching account {identity.account} as {identity.arn}")
 
 
@@ -257,15 +282,18 @@ def _destroy_lost(
     """
     from nomad_testkit.provision.terraform.deploy import made_by_terraform
     from nomad_testkit.provision.terraform.guards.adopted import adopted_names
-    from nomad_testkit.provision.terraform.state_bucket import restored
+    from nomad_testkit.provision.terraform.state_bucket import BUCKET_PREFIX, has_bucket, restored
     from nomad_testkit.sweep.lost_runs import destroy_lost
 
     if local is None and Run.by_id(run.run_id) is None:
         try:
             local = restored(run.run_id, regions[next(iter(run.resources), None) or next(iter(regions))], endpoint_url)
-        except TestkitError as error:  # the sweep by tag lists its bucket
-            say(f"warning: {error}")
-    if local is not None and made_by_terraform(local.folder):
+        except TeardownError as error:
+            # A run without a bucket needs no access to S3. With one, only its state shows what it has merely adopted.
+            if any(BUCKET_PREFIX in resource.id for found in run.resources.values() for resource in found):
+                error.add_note("Nothing of it is destroyed. `nomad-testkit iam-policy --terraform` allows the read.")
+                raise
+    if local is not None and (made_by_terraform(local.folder) or has_bucket(local)):
         # Only the Terraform state lists all resources, and it ends with the run's folder.
         own = local.description()["target"].get("region")
         spare = adopted_names(local)

@@ -132,7 +132,7 @@ def test_workers_share_a_cluster_beside_another_session_whose_cluster_is_kept_an
         assert account.credentials.secret_access_key not in told + project.journal() + kept.text
 
         # Not through the proxy: a sweep also tries services that the policy need not allow.
-        where = ("--region", REGION, "--endpoint-url", account.endpoint_url)
+        where = ("--region", REGION, "--endpoint-url", account.endpoint_url, "--aws-account", ACCOUNT)
         swept = project.start_module("nomad_testkit", "sweep", "--expired", *where)
         assert (swept.await_end(), swept.text.splitlines()[-1]) == (0, "there is nothing to destroy")
         down = project.start_module("nomad_testkit", "down", run_id)
@@ -169,9 +169,9 @@ def test_what_a_killed_session_left_is_swept_by_the_same_machine_and_by_another(
     account: EmbeddedEc2, own_image: LocalImage, project: Project
 ) -> None:
     project.write(FOREVER)
-    url = account.endpoint_url
+    where = ("--region", REGION, "--endpoint-url", account.endpoint_url, "--aws-account", ACCOUNT)
     with nothing_new(account):
-        for sweep in (["sweep"], ["sweep", "--older-than", "1s", "--region", REGION, "--endpoint-url", url]):
+        for sweep in (["sweep"], ["sweep", "--older-than", "1s", *where]):
             run = project.start("-p", "no:cacheprovider", *options(account, own_image.image_id))
             run.await_value("an instance", lambda: everything(account)["instance"] or None)
             run.kill()

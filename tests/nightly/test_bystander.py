@@ -82,7 +82,7 @@ class Account:
 
     def sweep(self) -> str:
         shutil.rmtree(self.project.state, ignore_errors=True)
-        where = ("--region=us-east-1", f"--endpoint-url={self.cloud.endpoint_url}")
+        where = ("--region=us-east-1", f"--endpoint-url={self.cloud.endpoint_url}", "--aws-account=123456789012")
         run = self.project.start_module("nomad_testkit", "sweep", "--older-than=1s", *where)
         assert run.await_end(SECONDS) == 0, run.text
         return run.text

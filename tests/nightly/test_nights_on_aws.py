@@ -33,7 +33,8 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
         project.write(TEMPLATE.replace("SOURCE", source), "image/node.pkr.hcl")
         project.write(f"#!/bin/sh\ncloud-init status --wait\n{script}\n", "image/install.sh")
         result = command("nightly", "--json", *where, exits=exits)
-        for search in ([], ["--older-than=1s", "--region=us-east-1", f"--endpoint-url={cloud.endpoint_url}"]):
+        account = ["--region=us-east-1", f"--endpoint-url={cloud.endpoint_url}", "--aws-account=123456789012"]
+        for search in ([], ["--older-than=1s", *account]):
             assert "there is nothing to destroy" in command("sweep", *search)
         return result
 

@@ -136,7 +136,8 @@ def test_another_machine_destroys_from_the_kept_state(account, tofu, tmp_path, m
     assert tags == {"Team": "web", "nomad-testkit-run": account.run.run_id, **account.tags}
 
     shutil.rmtree(account.run.folder)
-    swept = CliRunner().invoke(main, ["sweep", "--expired", "--region=us-east-1", f"--endpoint-url={url}"])
+    where = ["--region=us-east-1", f"--endpoint-url={url}", f"--aws-account={ACCOUNT}"]
+    swept = CliRunner().invoke(main, ["sweep", "--expired", *where])
     assert swept.exit_code == 0, swept.output
     assert client("iam").list_groups()["Groups"] == client("ec2").describe_volumes(Filters=small)["Volumes"] == []
     assert find_instances(client("ec2"), {"instance-state-name": ["running"]}) == {}

@@ -97,7 +97,7 @@ def test_sweep_names_a_run_that_stays_in_use(options: list[str], status: int, sa
     assert answer == {"runs": [], "in_use": [run.run_id]}
 
 
-@pytest.mark.parametrize("how", [[], ["--older-than", "1s", "--region", "us-east-1"]])
+@pytest.mark.parametrize("how", [[], ["--older-than=1s", "--region=us-east-1", "--aws-account=123456789012"]])
 def test_sweep_waits_for_a_run_and_destroys_what_it_leaves(how: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     later = datetime.now(UTC) + timedelta(hours=1)
     monkeypatch.setattr("nomad_testkit.sweep.lost_runs.datetime", Mock(wraps=datetime, now=lambda tz: later))

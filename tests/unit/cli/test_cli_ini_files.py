@@ -94,8 +94,8 @@ def test_ami_build_builds_the_repositorys_template(
     ("command", "key"),
     [
         ("job run b.json", "nomad_job_var_file"),
-        ("sweep --expired --dry-run", "nomad_aws_account"),
-        ("bench deploy --example gone", "nomad_job_var_file, nomad_aws_account"),
+        ("sweep --expired --dry-run", "nomad_region"),
+        ("bench deploy --example gone", "nomad_job_var_file, nomad_region"),
     ],
 )
 def test_a_command_says_which_keys_it_ignores(
@@ -103,7 +103,7 @@ def test_a_command_says_which_keys_it_ignores(
 ) -> None:
     for name in ("_look_at_account", "_sweep_account"):
         monkeypatch.setattr(sweep, name, lambda *_, **__: None)
-    (root / OWN).write_text("[pytest]\nnomad_job_var_file = a.json\nnomad_aws_account = 123456789012")
+    (root / OWN).write_text("[pytest]\nnomad_job_var_file = a.json\nnomad_region = eu-west-1")
     said = re.search("this command ignores (.*) in (.*);", call(*command.split()).stderr)
     assert said is not None
     assert (sorted(said[1].split(", ")), said[2]) == (sorted(key.split(", ")), str(root / OWN))

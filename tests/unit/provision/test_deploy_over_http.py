@@ -324,6 +324,7 @@ def test_a_region_that_may_not_be_asked_does_not_end_a_sweep(api: str, code: str
     planted = security_group(allowed, "lost", of_run("nt-20200101-ab12cd"))
     with scripted_aws(answer, api) as aws:
         arguments = ["sweep", "--older-than", "1h", "--endpoint-url", aws.url, "--region", "eu-west-1"]
+        arguments += ["--aws-account", "123456789012"]
         done = CliRunner().invoke(main, [*arguments, "--region", "eu-west-2"])
         only = CliRunner().invoke(main, arguments)
     assert done.exit_code == 1

@@ -1,6 +1,7 @@
 """What lost runs left in an account: found by tag and age in every region, and nothing else is touched."""
 
 from collections.abc import Iterator
+from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -23,6 +24,7 @@ from nomad_testkit.runs.tags import EXPIRES_TAG, expiry_tags
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.lost_runs import LostRun, destroy_lost, find_lost
 from nomad_testkit.targets.aws import account
+from nomad_testkit.targets.aws.target import Choices
 from nomad_testkit.wait import Deadline
 
 pytestmark = pytest.mark.integration
@@ -110,14 +112,6 @@ def test_finds_by_tag_in_every_region_and_destroys_that_alone() -> None:
     assert (groups(NEAR), groups(FAR)) == ({f"mine-{OLD}"}, set())
     assert roles() == {f"mine-{OLD}"}
     assert [run.run_id for run in lost()] == [OTHER]
-
-
-@pytest.mark.parametrize("how", [("--expired",), ("--older-than", "1h")])
-def test_a_cron_job_of_release_0_1_names_no_account(how: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("NOMAD_TESTKIT_AWS_ACCOUNT", "")
-    swept = CliRunner().invoke(main, ["sweep", *how])
-    assert swept.exit_code == 0, swept.output
-    assert swept.stderr.startswith("warning: found no --aws-account; sweeping 123456789012, the account of these")
 
 
 def test_an_ami_that_is_to_be_kept_is_no_leftover() -> None:
@@ -264,13 +258,68 @@ def test_a_region_goes_with_an_age() -> None:
     assert "--older-than 6h" in result.stderr
 
 
-def test_an_account_that_is_not_named_is_not_swept() -> None:
-    instance(OLD)
-    runner = CliRunner(env={"NOMAD_TESTKIT_AWS_ACCOUNT": None})
-    result = runner.invoke(main, ["sweep", "--older-than", "1s", "--region", NEAR, "--aws-account", "9" * 12])
-    assert result.exit_code == 2
-    assert "nothing was destroyed" in result.output
-    assert "expected those of 999999999999" in result.output
-    looked = runner.invoke(main, ["sweep", "--older-than", "1s", "--region", NEAR, "--dry-run"])
-    assert looked.exit_code == 0, looked.output
-    assert "searching account 123456789012" in looked.output
+OWN, ANOTHER = "123456789012", "999999999999"
+
+
+@pytest.mark.parametrize("endpoint", [(), ("--endpoint-url", "https://sts.amazonaws.com")], ids=["AWS", "endpoint"])
+@pytest.mark.parametrize(
+    ("option", "variable", "key", "refusal"),
+    [
+        ("", "", "", f"If runs may be swept there, confirm it: --aws-account {OWN}"),
+        (ANOTHER, OWN, OWN, "option --aws-account: found"),
+        ("", ANOTHER, OWN, "NOMAD_TESTKIT_AWS_ACCOUNT: found"),
+        ("", "", ANOTHER, "nomad_aws_account in pytest.ini: found"),
+        (OWN, ANOTHER, ANOTHER, ""),
+        ("", OWN, ANOTHER, ""),
+        ("", "", OWN, ""),
+    ],
+)
+def test_an_account_that_is_not_named_is_not_swept(
+    option: str,
+    variable: str,
+    key: str,
+    refusal: str,
+    endpoint: tuple[str, ...],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """With an endpoint too: moto intercepts the requests for that name."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NOMAD_TESTKIT_AWS_ACCOUNT", variable)
+    Path("pytest.ini").write_text(f"[pytest]\nnomad_target = aws\nnomad_clients = bad\nnomad_aws_account = {key}\n")
+    security_group(OLD, "servers")
+    command = [
+        "sweep",
+        "--older-than",
+        "1h",
+        "--region",
+        NEAR,
+        *endpoint,
+        *(["--aws-account", option] if option else []),
+    ]
+    looked = CliRunner().invoke(main, [*command, "--dry-run"])
+    assert (looked.exit_code, f"searching account {OWN}" in looked.output) == (0, True), looked.output
+    result = CliRunner().invoke(main, command)
+    assert (result.exit_code, groups()) == ((2, {"servers"}) if refusal else (0, set())), result.output
+    assert refusal in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("command", "deployed_to", "is_destroyed"),
+    [
+        ("sweep", OWN, True),
+        (f"sweep --aws-account {OWN}", OWN, True),
+        (f"sweep --aws-account {ANOTHER}", OWN, False),
+        ("sweep", ANOTHER, False),
+        ("down", ANOTHER, False),
+    ],
+)
+def test_a_run_of_this_machine_is_destroyed_only_in_the_account_of_its_deployment(
+    command: str, deployed_to: str, is_destroyed: bool
+) -> None:
+    run = Run.new()
+    choices = Choices(deployed_to, NEAR, None, None, (), None, None, 60, {})
+    run.note({"target": {"name": "aws", **asdict(choices)}})
+    security_group(run.run_id, "servers")
+    result = CliRunner().invoke(main, command.split())
+    assert (result.exit_code == 0, not groups(), not run.folder.exists()) == (is_destroyed,) * 3, result.output

@@ -5,7 +5,8 @@ from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner, Result
@@ -17,7 +18,6 @@ from terraform_leftovers import Leftovers, contents
 from nomad_testkit.cli import main
 from nomad_testkit.errors import TeardownError
 from nomad_testkit.provision.modules.provisioner import Modules
-from nomad_testkit.provision.terraform.deploy import KIND
 from nomad_testkit.provision.terraform.provisioner import Terraform
 from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep.lost_runs import find_lost
@@ -230,32 +230,66 @@ def test_a_sweep_without_the_index_deletes_what_it_finds_and_claims_nothing(left
         assert "nothing to destroy" not in result.output
 
 
-@pytest.mark.parametrize(
-    ("target", "terraform", "outcome"),
-    [("embedded", "", "silent"), ("aws", "", "warns"), ("aws", "applied", "warns"), ("aws", "killed", "fails")],
-)
-def test_a_teardown_without_the_index(
-    left: Leftovers,
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-    target: str,
-    terraform: str,
-    outcome: str,
-) -> None:
+def provisioner(kind: Any, target: str = "aws") -> Any:
+    """Return the provisioner of a finished run that has an instance."""
     run = Run.new()
-    run.note({"hosts": []} if terraform == "applied" else {})
-    if terraform:
-        run.journal.record(KIND, "source")
-        run.journal.destroyed(KIND, "source")
+    run.note({"hosts": []})
     launch(make_client, of_run(run.run_id))
     facts = {"client": make_client, "region": REGION, "endpoint_url": None, "teardown_seconds": 30}
-    provisioner = (Terraform if terraform else Modules)(
-        run, cast("Any", SimpleNamespace(is_real_account=target == "aws", **facts))
-    )
+    return kind(run, SimpleNamespace(is_real_account=target == "aws", **facts))
+
+
+@pytest.mark.parametrize("kind", [Modules, Terraform])
+def test_a_teardown_on_aws_fails_without_the_index(left: Leftovers, kind: Any) -> None:
+    before = contents(make_client)
     with index(DENIED):
-        if outcome == "fails":
-            with pytest.raises(TeardownError, match="allow tag:GetResources"):
-                provisioner.destroy(print)
-        else:
-            assert len(provisioner.destroy(print)) == 1
-    assert ("could not be searched" in caplog.text) == (outcome == "warns")
+        assert len(provisioner(kind, "embedded").destroy(print)) == 1
+        with pytest.raises(TeardownError, match="allow tag:GetResources"):
+            provisioner(kind).destroy(print)
+    assert contents(make_client) == before, "what it does find is deleted"
+
+
+@pytest.mark.parametrize(
+    ("operation", "code", "unsearched"),
+    [
+        ("ListUsers", "AccessDenied", "each IAM user"),
+        ("ListUserTags", "AccessDenied", "each IAM user"),
+        ("ListRoleTags", "AccessDenied", "each IAM role"),
+        ("DescribeNetworkInterfaces", "UnauthorizedOperation", "each network interface"),
+        ("DescribeNatGateways", "RequestExpired", "each NAT gateway"),
+        ("ListPolicies", "ExpiredToken", "each IAM policy"),
+    ],
+)
+def test_a_teardown_or_sweep_fails_if_a_listing_does(
+    left: Leftovers, operation: str, code: str, unsearched: str
+) -> None:
+    make_client("iam").create_user(UserName="somebody")
+    make_client("iam").create_role(RoleName="somebody", AssumeRolePolicyDocument="{}")
+    terraform = provisioner(Terraform)
+    with faults(make_client, lambda called, _: refusal(code, "no") if called == operation else None):
+        with pytest.raises(TeardownError, match=f"{unsearched} could not be searched: {code}"):
+            terraform.destroy(print)
+        result = swept()
+    assert (result.exit_code, f"{unsearched} could not be searched" in result.stderr) == (1, True)
+
+
+def test_the_index_stands_in_for_a_listing_that_the_bundled_policies_do_not_allow(left: Leftovers) -> None:
+    denied = ("DescribeNatGateways", "ListPolicies")
+    terraform = provisioner(Terraform)
+    with faults(make_client, lambda called, _: refusal(*REFUSED) if called in denied else None):
+        assert len(terraform.destroy(print)) == 1
+
+
+def test_a_lost_run_whose_state_cannot_be_read_is_left_alone(left: Leftovers, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only the state shows what the run has merely adopted; a run without a bucket needs no access to S3."""
+    s3, name = make_client("s3"), f"nomad-testkit-state-123456789012-{RUN}"
+    monkeypatch.setattr(s3, "get_object", Mock(side_effect=refusal("AccessDenied", "no")))
+    launch(make_client, left.plain)
+    assert swept().exit_code == 0
+    s3.create_bucket(Bucket=name)
+    s3.put_bucket_tagging(Bucket=name, Tagging={"TagSet": left.tags})
+    make_client("sqs").create_queue(QueueName="adopted", tags=left.plain)
+    before = contents(make_client)
+    result = swept()
+    assert (result.exit_code, contents(make_client)) == (1, before)
+    assert f"the Terraform state of {RUN} cannot be read" in result.stderr

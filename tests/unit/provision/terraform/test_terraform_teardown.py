@@ -46,6 +46,7 @@ def test_a_sweep_of_an_account_lets_the_runs_own_state_destroy_it(monkeypatch: p
     monkeypatch.setattr(lost_runs, "find_lost", lambda *_, **__: lost)
     monkeypatch.setattr(lost_runs, "destroy_lost", destroy_lost)
     monkeypatch.setattr("nomad_testkit.cli.sweep.destroy_run", lambda one: f"{one.run_id} is destroyed by its state")
+    monkeypatch.setattr("nomad_testkit.cli.sweep._look_at_account", lambda *_, **__: None)
     arguments = ["sweep", "--older-than", "6h", "--region", "us-east-1", "--endpoint-url", ENDPOINT]
     result = CliRunner().invoke(main, arguments)
     assert result.exit_code == 0, result.output
