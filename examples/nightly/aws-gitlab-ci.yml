@@ -63,6 +63,7 @@ nomad-aws:
     - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit nightly --name "$CI_PROJECT_PATH${PWD#"$CI_PROJECT_DIR"}"
   # Whatever ended the tests, a cancellation too: none of their hosts stays in the account.
   after_script:
+    - NOMAD_TESTKIT_AWS_ACCOUNT="$(echo "$AWS_ROLE_ARN" | cut -d ':' -f 5)" && export NOMAD_TESTKIT_AWS_ACCOUNT
     - PATH="$PWD/.venv/bin:$PATH" exec nomad-testkit sweep --wait 4m
   artifacts:
     # A green night too: GitLab compares its tests with the next one's.
