@@ -39,6 +39,7 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import (
     EXPIRES_TAG,
     IMAGE,
+    KEPT_TAG,
     KEY_PAIR,
     NEVER,
     RUN_TAG,
@@ -301,7 +302,7 @@ def _build(
 def keep_image(ec2: Any, image_id: str, run_id: str) -> None:
     """Let an AMI and its snapshots never expire: Packer tags them with the expiry of its run. Raise boto3's errors."""
     # The policy for Packer allows only tags of a run.
-    tags = tag_list({RUN_TAG: run_id, EXPIRES_TAG: NEVER})
+    tags = tag_list({RUN_TAG: run_id, EXPIRES_TAG: NEVER, KEPT_TAG: image_id})
 
     def tag() -> None:
         image = ec2.describe_images(ImageIds=[image_id]).get("Images") or [{}]

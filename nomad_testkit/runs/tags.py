@@ -16,6 +16,8 @@ EXPIRES_TAG = "nomad-testkit-expires"
 """When a run expires, such as 2026-03-14T15:09:26Z; only on targets that cost money."""
 NEVER = "never"
 """The expiry of an AMI that is kept until its run is destroyed by name."""
+KEPT_TAG = "nomad-testkit-kept-ami"
+"""The id of an AMI that is kept. A copy with all of its tags has another id, and is not the run's."""
 PROMOTED_TAG = "nomad-testkit-promoted"
 """When an AMI was promoted. Nothing deletes an AMI or a snapshot with this tag."""
 

@@ -14,6 +14,7 @@ from nomad_testkit.runs.tags import (
     IMAGE,
     INSTANCE,
     INSTANCE_PROFILE,
+    KEPT_TAG,
     KEY_PAIR,
     LAUNCH_TEMPLATE,
     NEVER,
@@ -264,6 +265,8 @@ def _resources(kind: str, found: Iterable[Mapping[str, Any]]) -> Iterator[Resour
     for facts in found:
         # It is production's now, even if it still has the name or the tags of its run.
         if kind in (IMAGE, SNAPSHOT) and tag_value(facts.get("Tags", ()), PROMOTED_TAG):
+            continue
+        if kind == IMAGE and tag_value(facts.get("Tags", ()), KEPT_TAG) not in ("", facts["ImageId"]):
             continue
         state = facts.get("State", facts.get("Status", ""))
         state = state["Name"] if isinstance(state, dict) else state
