@@ -22,11 +22,12 @@ from nomad_testkit.events import Progress
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import EXPIRES_TAG, NEVER, PROMOTED_TAG, RUN_TAG, expiry_tags, tag_list, tag_value
 from nomad_testkit.settings import Settings
+from nomad_testkit.sweep.image_users import reason_to_spare
 from nomad_testkit.sweep.other_regions import destroy_copies
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
-from nomad_testkit.targets.base import Target, find_image, find_instances, snapshots_of
+from nomad_testkit.targets.base import Target, find_image, snapshots_of
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -154,16 +155,15 @@ class NightlyAmis:
             _tag(target, ami.ami_id, {RUN_TAG: ami.run_id, **tags})
 
     def delete(self, ami: NightlyAmi) -> None:
-        """Delete an AMI and its snapshots, unless an instance uses it or it is promoted."""
+        """Delete an AMI and its snapshots, unless it is promoted or may be in use."""
         with self._target() as target:
             ec2 = target.client("ec2")
             # Read now, since it may have been promoted while the night ran.
             image = find_image(ec2, ami.ami_id)
             if image is None or tag_value(image.get("Tags", ()), PROMOTED_TAG):
                 return
-            states = ["pending", "running", "stopping", "stopped"]
-            if users := find_instances(ec2, {"image-id": [ami.ami_id], "instance-state-name": states}):
-                self.progress(f"{ami.ami_id} is not deleted while {min(users)} uses it")
+            if reason := reason_to_spare(target.client, ami.ami_id):
+                self.progress(f"{ami.ami_id} is not deleted, since {reason}")
             else:
                 _delete(ec2, ami, image)
                 self.progress(f"deleted {ami.ami_id}")

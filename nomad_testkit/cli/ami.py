@@ -223,7 +223,10 @@ def bisect(
 @click.argument("ami_id", metavar="AMI", shell_complete=completing(_every_ami))
 @json_option
 def delete(ami_id: str, as_json: bool) -> None:
-    """Delete an AMI that `ami build` or `ami import` created, and its snapshot."""
+    """Delete an AMI that `ami build` or `ami import` created, and its snapshot.
+
+    On AWS, it refuses while an instance, a launch template or a launch configuration uses the AMI.
+    """
     if run := imported.built_amis().get(ami_id):
         outcome = destroy_run(run)
     elif image := imported.imported_image(ami_id):

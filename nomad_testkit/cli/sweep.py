@@ -17,6 +17,7 @@ from nomad_testkit.cli.options import AGE, SettingValue, repository_files, say_i
 from nomad_testkit.errors import TeardownError, TestkitError, UsageError, WaitTimeout, full_message
 from nomad_testkit.files.scratch import remove_abandoned
 from nomad_testkit.runs.run import Run
+from nomad_testkit.runs.tags import IMAGE
 from nomad_testkit.settings import Settings, table
 from nomad_testkit.settings.durations import has_units
 from nomad_testkit.settings.ini_files import KEYS, IniFiles
@@ -136,7 +137,8 @@ def _await_release(in_use: Callable[[], Sequence[Run]], seconds: float) -> None:
 
 def _sweep_machine(outcomes: _Outcomes, tried: set[str], named: Settings, *, dry_run: bool) -> None:
     """Destroy the runs that are neither in use nor `tried`, and add them to that set."""
-    for run in [run for run in _deployed() if not run.used and run.run_id not in tried]:
+    idle = [run for run in _deployed() if not run.used and run.run_id not in tried]
+    for run in sorted(idle, key=_has_built_image):  # an AMI stays while a cluster uses it
         tried.add(run.run_id)
         try:
             _refuse_run_elsewhere(run, named)
@@ -147,6 +149,12 @@ def _sweep_machine(outcomes: _Outcomes, tried: set[str], named: Settings, *, dry
                 outcomes.add(run.run_id, destroy_run(run))
         except TestkitError as error:
             outcomes.add(run.run_id, f"{run.run_id}: {full_message(error)}", failed=True)
+
+
+def _has_built_image(run: Run) -> bool:
+    with suppress(TestkitError):  # its teardown reports a damaged journal
+        return any(entry.kind == IMAGE for entry in run.journal.left())
+    return False
 
 
 def _account_of(description: Mapping[str, Any]) -> str | None:
@@ -249,7 +257,7 @@ def _sweep_account(
     for line in unasked:
         click.echo(line, err=True)
     here = _idle_runs(endpoint_url)
-    for run in lost:
+    for run in sorted(lost, key=lambda run: run.has_image):  # an AMI stays while a cluster uses it
         if dry_run:
             outcomes.add(run.run_id, f"{run}\n  would be destroyed")
             continue

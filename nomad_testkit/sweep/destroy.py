@@ -24,6 +24,7 @@ from nomad_testkit.runs.tags import (
 )
 from nomad_testkit.sweep.deletion import AFTER_SECURITY_GROUPS, BEFORE_SECURITY_GROUPS, ORDER, Deletions
 from nomad_testkit.sweep.ec2_kinds import ADDRESS, INTERFACE, SUBNET, Facts, described, state_of
+from nomad_testkit.sweep.image_users import reason_to_spare
 from nomad_testkit.sweep.packer_leftovers import tag_untagged
 from nomad_testkit.sweep.resources import KINDS, Inventory, Resource
 from nomad_testkit.sweep.service_kinds import is_missing
@@ -81,7 +82,7 @@ def sweep(
     without the tag is never destroyed, except an AMI that is in the journal and has the run's id in its name, an
     AMI's own snapshots, and what `Inventory` follows. With `spare_kept`, AMIs that `keep_image` has marked stay.
     `scope` and `home` are those of `TagSearch`. `spare` has the ids of resources that are not the run's, whatever
-    their tags.
+    their tags. In an account, an AMI that may be in use is left, like a resource whose deletion is refused.
 
     A call that AWS throttles or does not answer is retried for up to RETRY_SECONDS, and the deletion of a resource in
     use until the deadline. Every step runs even if another fails, unless the deadline has passed and the API does not
@@ -116,7 +117,8 @@ class _Sweep:
         self.faults: dict[str, None] = {}
         self.terminating: dict[str, Resource] = {}
         self.refused: set[str] = set()
-        """The ids of resources that AWS refuses to delete."""
+        """The ids of resources that AWS refuses to delete, or that are spared."""
+        self.has_spared_image = False
         self.in_use: dict[str, tuple[Resource, str]] = {}
         """By id, the resources that cannot be deleted yet, and why."""
         self.unanswered = False
@@ -167,9 +169,10 @@ class _Sweep:
         self.terminate(find(INSTANCE))
         # An instance that is shutting down needs none of these.
         self.destroy_templates(find(LAUNCH_TEMPLATE))
-        for kind in (KEY_PAIR, INSTANCE_PROFILE, ROLE, IMAGE, SNAPSHOT):
+        for kind in (KEY_PAIR, INSTANCE_PROFILE, ROLE):
             for resource in find(kind):
                 self.destroy(resource)
+        self.destroy_images(find)
         # A group that is still there would launch instances for ever.
         if not any(resource.kind == AUTO_SCALING_GROUP for resource, _ in self.in_use.values()):
             self.attempt("waiting for the instances to terminate", self.await_instances)
@@ -192,6 +195,26 @@ class _Sweep:
                 return
         for template in templates:
             self.destroy(template)
+
+    def destroy_images(self, find: Callable[[str], list[Resource]]) -> None:
+        """Delete the AMIs that nothing else uses; the snapshots only once no AMI is spared."""
+
+        def is_own(user: Resource) -> bool:
+            return user.run_id == self.run_id or user.id in self.terminating
+
+        for image in find(IMAGE):
+            # An embedded EC2's AMI ends with that EC2 anyway.
+            if self.follow and (reason := reason_to_spare(self.deletions.client, image.id, ignored=is_own)):
+                self.fault(f"{image} is not deleted, since {reason}")
+                self.refused.add(image.id)
+                self.has_spared_image = True
+            else:
+                self.destroy(image)
+        for snapshot in find(SNAPSHOT):
+            if self.has_spared_image:
+                self.refused.add(snapshot.id)
+            else:
+                self.destroy(snapshot)
 
     def found(self, kind: str) -> list[Resource]:
         """Find the remaining resources of one kind, by tag and by journal; `prove` finds the other kinds."""

@@ -11,6 +11,7 @@ from datetime import UTC, datetime, timedelta
 from nomad_testkit.errors import TeardownError, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.runs.journal import Entry, Journal
+from nomad_testkit.runs.tags import IMAGE
 from nomad_testkit.sweep.destroy import sweep
 from nomad_testkit.sweep.resources import Inventory, Resource
 from nomad_testkit.sweep.tag_search import Clients, Scope, TagSearch, is_account_wide
@@ -35,6 +36,11 @@ class LostRun:
     """The expiry in the resources' tags; None without such a tag."""
     resources: Mapping[str, tuple[Resource, ...]]
     """By region; those without a region, such as roles, are listed with the first."""
+
+    @property
+    def has_image(self) -> bool:
+        """Whether an AMI is among its resources."""
+        return any(resource.kind == IMAGE for resources in self.resources.values() for resource in resources)
 
     def __str__(self) -> str:
         count = sum(map(len, self.resources.values()))

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_lab import Lab
+from api_lab import AMI, Lab
 from aws_user import settings_for
 from botocore.client import BaseClient
 from configurations import write
@@ -19,6 +19,7 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.provision.terraform import provisioner
 from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep.destroy import sweep
+from nomad_testkit.sweep.image_users import reason_to_spare
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.policy import policy_text
 from nomad_testkit.wait import Deadline
@@ -155,3 +156,15 @@ def test_a_terraform_run_needs_the_index_of_global_services(
     with pytest.raises(PreflightError, match="tag:GetResources"):
         deploy(lab, tmp_path / "mine")
     assert [call for call in calls if call.startswith(WRITES)] == []
+
+
+def test_the_bundled_policies_read_only_the_parameters_of_promote(lab: Lab) -> None:
+    client = partial(lab.client, **lab.user(policy_text(), policy_text("packer"), name="nightly"))
+    for name in ("/amis/nomad", "/golden"):
+        lab.client("ssm").put_parameter(Name=name, Value=AMI, Type="String")
+    lab.template(ImageId="resolve:ssm:/amis/nomad")
+    lab.template(ImageId="resolve:ssm:/aws/service/ami-amazon-linux-latest/al2023-ami-kernel-default-x86_64")
+    assert reason_to_spare(client, AMI).startswith("it is used by launch template template-0")
+    assert reason_to_spare(client, "ami-1") == ""
+    lab.template(ImageId="resolve:ssm:/golden")
+    assert "launches resolve:ssm:/golden, which cannot be read" in reason_to_spare(client, "ami-1")
