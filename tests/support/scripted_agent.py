@@ -49,7 +49,7 @@ def scripted_agent(**answers: dict[str, Any]) -> Iterator[ScriptedAgent]:
             agent.requests.append((self.command, path, credential))
             agent.ports.add(self.client_address[1])
             answer = agent.public.get(path, 404) if self.command == "GET" else {}
-            if path.endswith("/plan"):
+            if path.endswith(("/plan", "/session/create")):
                 answer = agent.public.get(path, {})
             if path in agent.private:
                 answer = agent.private[path] if credential else 403

@@ -71,8 +71,8 @@ class WritePolicy:
         self._created: set[tuple[str, ...]] = set()
         self._namespaces: dict[str, str] = {}
         """The namespaces that this process has created, each with the random mark in its meta block."""
-        self._sessions_of_others: set[str] | None = None
-        """The sessions that Consul had before this process created its first."""
+        self._sessions: set[str] = set()
+        """The ids of the Consul sessions that this process has created."""
 
     def require_faults_allowed(self, change: str = "") -> None:
         """Raise WriteRefused unless the user has allowed to disturb the cluster; `change` is what was to be done."""
@@ -99,6 +99,8 @@ class WritePolicy:
             if why:
                 whole_path = path if path.startswith("/") else f"/v1/{path}"
                 self.require_faults_allowed(f"{method} {whole_path} {why}")
+            if path == "session/create":
+                request.register_hook("response", self._remember_session)
 
     def _objection(self, session: AgentSession, method: str, path: str, query: dict[str, str], body: Any) -> str:
         if _HARMLESS.fullmatch(path):
@@ -124,7 +126,7 @@ class WritePolicy:
         if path == "txn":
             return self._transaction_objection(body, scope, read)
         if path.startswith("session/"):
-            return self._session_objection(path, read)
+            return self._session_objection(path)
         if (named := _JOB.fullmatch(path)) or path == "jobs":
             submits = method != "DELETE" and not (named and named[2])  # the others ignore a job in the body
             job = (fields.get("Job") or {}) if submits else {}
@@ -202,13 +204,14 @@ class WritePolicy:
         )
         return next(filter(None, objections), "")
 
-    def _session_objection(self, path: str, read: Callable[..., Any]) -> str:
-        if path == "session/create":
-            if self._sessions_of_others is None:
-                self._sessions_of_others = {session["ID"] for session in read("session/list") or ()}
-            return ""
-        is_own = self._sessions_of_others is not None and path.rpartition("/")[2] not in self._sessions_of_others
+    def _session_objection(self, path: str) -> str:
+        is_own = path == "session/create" or path.rpartition("/")[2] in self._sessions
         return "" if is_own else "would end a session that this process did not create"
+
+    def _remember_session(self, response: requests.Response, **_: Any) -> None:
+        created = _decoded(response.content)
+        if isinstance(created, dict) and "ID" in created:
+            self._sessions.add(created["ID"])
 
     # -- Sharing
 

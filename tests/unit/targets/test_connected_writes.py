@@ -127,10 +127,12 @@ def test_a_process_may_change_and_delete_what_it_has_created(agent: ScriptedAgen
         source.consul.put_key("mine/a", "again")
         source.consul.delete_key("mine/", recurse=True)
         source.nomad.deregister("mine")
+        agent.public["/v1/session/create"] = {"ID": "s2"}
         source.consul.put("/v1/session/create", {})
         source.consul.put("/v1/session/destroy/s2", None)
-        with pytest.raises(WriteRefused):
-            source.consul.put("/v1/session/destroy/s1", None)
+        for of_others in ("s1", "one-that-began-later"):
+            with pytest.raises(WriteRefused):
+                source.consul.put(f"/v1/session/destroy/{of_others}", None)
     assert len(agent.writes) == 7
 
 
