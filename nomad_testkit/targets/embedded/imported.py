@@ -44,6 +44,7 @@ NAME = re.compile(r"[A-Za-z0-9()\[\] ./'@_-]{3,128}")
 """EC2's rule for the name of an AMI."""
 USER = re.compile(r"[a-z_][a-z0-9_-]{0,31}")
 _FACTS = "ami.json"
+_UNFINISHED = ".import-"
 _DELETED = "deleted"
 """A file that marks a deleted image whose files a host may still need."""
 _FIRST_FACTS = "image.json"
@@ -226,7 +227,7 @@ def delete_image(image: ImportedImage) -> bool:
 
 def purge_deleted() -> None:
     """Remove the files of the deleted images that no embedded EC2 needs any more, and of unfinished ones."""
-    if any(images_path().glob(".*")):
+    if any(images_path().glob(f"{_UNFINISHED}*")):
         with suppress(ImageError), new_folder():
             pass
     for mark in images_path().glob(f"ami-*/{_DELETED}"):
@@ -258,11 +259,11 @@ def new_folder() -> Iterator[Path]:
         with errors_as(ImageError, f"{images} cannot be used for an image", OSError):
             images.mkdir(parents=True, exist_ok=True, mode=0o700)
             if lock.try_acquire():
-                for left in images.glob(".*"):
+                for left in images.glob(f"{_UNFINISHED}*"):
                     shutil.rmtree(left, ignore_errors=True)
                 lock.release()
             lock.acquire("the folder of images", shared=True)
-            folder = Path(tempfile.mkdtemp(prefix=".import-", dir=images))
+            folder = Path(tempfile.mkdtemp(prefix=_UNFINISHED, dir=images))
         undo.callback(shutil.rmtree, folder, ignore_errors=True)
         yield folder
 

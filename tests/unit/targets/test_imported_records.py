@@ -82,8 +82,9 @@ def test_a_deleted_image_keeps_its_files_while_a_cloud_of_an_earlier_release_run
     assert (imported_images(), path.exists()) == ([], True)
     (cloud / "cloud.json").unlink()
     (images_path() / ".import-killed").mkdir()
+    (images_path() / ".of-the-user").mkdir()
     purge_deleted()
-    assert list(images_path().iterdir()) == []
+    assert [left.name for left in images_path().iterdir()] == [".of-the-user"]
 
 
 def test_clouds_of_other_state_folders_are_not_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
