@@ -136,6 +136,8 @@ def install_packer() -> None:
     """Put a Packer with built-in plugins into PATH unless it has one; Debian 13 has no package. Raises TestkitError."""
     if find("packer"):
         return
+    if os.path.lexists(_PACKER):
+        raise TestkitError(f"found {_PACKER}, which is not replaced; add {_PACKER.parent} to PATH, or remove that file")
     install_programs("gpgv", "/etc/ssl/certs/ca-certificates.crt")
     python = Path(sys.executable)
     if sys.version_info[:2] < OLDEST_PYTHON or not all(map(importlib.util.find_spec, _DOWNLOADS_IMPORT)):

@@ -207,6 +207,14 @@ def test_packer_is_installed_without_a_debian_package(
     assert programs.run(tmp_path / "packer", "version") == "Packer v1.9.5"
 
 
+def test_a_packer_that_is_not_in_path_is_not_overwritten(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    (tmp_path / "packer").write_text("the user's")
+    monkeypatch.setattr(setup, "_PACKER", tmp_path / "packer")
+    with pytest.raises(TestkitError, match=f"add {tmp_path} to PATH"):
+        setup.install_packer()
+    assert (tmp_path / "packer").read_text() == "the user's"
+
+
 def test_of_two_at_the_same_time_one_waits(commands: list[list[str]], tmp_path: Path) -> None:
     second = f"""if 1:
         import os
