@@ -67,6 +67,8 @@ def keep_private(path: str) -> None:
 
     place = Path(os.path.expandvars(path)).expanduser().absolute()
     try:
+        if place.exists() and not place.is_file():  # such as /dev/null, which root would close to all other users
+            return
         private_folder(place.parent)
         os.close(owner_only(place, os.O_WRONLY | os.O_CREAT))
     except OSError:  # pytest reports it
