@@ -6,6 +6,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from api_lab import CREDENTIALS, cloud_lab
@@ -18,7 +19,7 @@ from nomad_testkit.cli.cloud import contents
 from nomad_testkit.ec2.access_key import SECRET_KEY, AccessKey
 from nomad_testkit.ec2.control import FIRST_OPERATIONS
 from nomad_testkit.ec2.handle import EmbeddedEc2
-from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE
+from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, Run
 
 
 def test_it_names_everything_that_ends_with_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -55,6 +56,19 @@ def test_a_cloud_that_ends_while_all_are_listed_is_none(tmp_path: Path, monkeypa
     listed = iter([["cloud-253"]])
     monkeypatch.setattr(cloud, "_names", lambda: next(listed, []))
     assert json_answer("cloud", "list") == {"clouds": []}
+
+
+def test_down_refuses_while_a_cluster_is_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
+    run, ec2 = Run.new(), Mock()
+    monkeypatch.setattr(cloud, "_attached", lambda name: nullcontext(ec2))
+    monkeypatch.setattr(cloud, "_describe", lambda _: {"cloud": "cloud-253", "runs": [run.run_id]})
+    monkeypatch.setattr(cloud, "_content", lambda *_, **__: "a run")
+    lock = run.lock
+    assert lock.try_acquire(shared=True)
+    result = call("cloud", "down")
+    lock.release()
+    assert (result.exit_code, ec2.shutdown.called, Run.every()) == (1, False, [run])
+    assert f"cloud-253 is in use by {run.run_id}" in result.stderr
 
 
 def test_a_cloud_that_stops_answering_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -37,6 +37,15 @@ def test_down_leaves_a_target_up_that_others_are_in_or_that_was_never_kept(accou
     assert (left_of(run, other), account.ended) == ([0, 3], 0)
 
 
+def test_down_refuses_a_run_that_is_in_use() -> None:
+    run = left_up()
+    lock = run.lock
+    assert lock.try_acquire(shared=True)
+    result = call("down", run.run_id)
+    lock.release()
+    assert (result.exit_code, "is in use" in result.stderr, left_of(run)) == (1, True, [3])
+
+
 def test_what_ended_by_itself_or_created_nothing_is_forgotten(account: AccountTarget) -> None:
     account.gone = True
     run, empty = left_up(), Run.new()

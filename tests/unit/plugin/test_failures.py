@@ -122,12 +122,14 @@ def test_github_gets_an_annotation_for_each_cause_and_a_summary(
     assert "::error" not in run(pytester).stdout.str()
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(pytester.path / "summary.md"))
+    (pytester.path / "summary.md").write_text("of an earlier command\n")
     lines = [line for line in run(pytester).outlines if line.startswith("::error")]
     assert lines == [
         "::error file=test_some.py,line=5,title=test_some.py%3A%3Atest_unrelated::RuntimeError: unrelated",
         "::error file=test_some.py,line=1,title=test_some.py%3A%3Atest_fails::host i-1: unit consul failed",
     ]
     assert (pytester.path / "summary.md").read_text() == (
+        "of an earlier command\n"
         "### nomad_testkit: 1 failed, 2 error\n\n| test | cause |\n|---|---|\n"
         "| <code>test\\_some.py::test\\_unrelated</code> | RuntimeError: unrelated |\n"
         "| <code>test\\_some.py::test\\_fails</code> | host i-1: unit consul failed |\n"

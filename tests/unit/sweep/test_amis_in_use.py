@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from dataclasses import asdict
+from datetime import timedelta
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,6 +12,7 @@ from unittest.mock import Mock
 import pytest
 from command_line import call
 from faulty_api import REFUSED, Failing, faults, refusal
+from moto.ec2.models import ec2_backends
 from moto_account import REGION, launch, make_client, moto_account, of_run, snapshots, tag_list
 
 from nomad_testkit.amis import keep
@@ -20,7 +22,7 @@ from nomad_testkit.runs.tags import IMAGE, expiry_tags
 from nomad_testkit.settings import Settings
 from nomad_testkit.sweep.image_users import reason_to_spare
 from nomad_testkit.targets.aws import account
-from nomad_testkit.targets.aws.target import Choices
+from nomad_testkit.targets.aws.target import AwsTarget, Choices
 from nomad_testkit.targets.base import find_image, snapshots_of
 
 pytestmark = pytest.mark.integration
@@ -32,6 +34,8 @@ OTHER_AMI = "ami-0000000000000000f"
 @pytest.fixture(autouse=True)
 def aws(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path))
+    monkeypatch.setattr("nomad_testkit.sweep.lost_runs.SWEEP_SECONDS", 30.0)
+    monkeypatch.setattr(AwsTarget, "teardown_seconds", 30.0)
     monkeypatch.setattr(account, "clients", lambda region, **_: make_client)
     monkeypatch.setattr(keep, "open_target", lambda *_, **__: nullcontext(SimpleNamespace(client=make_client)))
     with moto_account(monkeypatch):
@@ -146,7 +150,10 @@ def test_an_ami_and_its_snapshots_stay_until_no_template_names_it(way: str) -> N
     ec2, ami = make_client("ec2"), built(run := new_run())
     own = set(snapshots_of(find_image(ec2, ami) or {}))
     template(ami)
-    assert "is not deleted, since it is used by launch template production" in WAYS[way](ami, run)
+    calls = Failing()
+    with faults(make_client, calls):
+        assert "is not deleted, since it is used by launch template production" in WAYS[way](ami, run)
+    assert "DeleteSnapshot" not in calls.calls
     assert (bool(find_image(ec2, ami)), own & snapshots(make_client)) == (True, own)
     ec2.delete_launch_template(LaunchTemplateName="production")
     WAYS[way](ami, run)
@@ -157,6 +164,7 @@ def test_an_ami_and_its_snapshots_stay_until_no_template_names_it(way: str) -> N
 def test_a_sweep_destroys_a_cluster_before_its_ami(words: str) -> None:
     build, cluster = sorted((new_run(), new_run()), key=lambda run: run.run_id)
     ami = built(build)
+    ec2_backends[ACCOUNT][REGION].amis[ami].creation_date -= timedelta(hours=1)
     tags = tag_list({**of_run(cluster.run_id), **expiry_tags(-60)})
     template(ami, TagSpecifications=[{"ResourceType": "launch-template", "Tags": tags}])
     command(words)(ami, build)
