@@ -100,7 +100,7 @@ class WritePolicy:
                 whole_path = path if path.startswith("/") else f"/v1/{path}"
                 self.require_faults_allowed(f"{method} {whole_path} {why}")
             if path == "session/create":
-                request.register_hook("response", self._remember_session)
+                request.hooks["response"].append(self._remember_session)
 
     def _objection(self, session: AgentSession, method: str, path: str, query: dict[str, str], body: Any) -> str:
         if _HARMLESS.fullmatch(path):
