@@ -7,6 +7,7 @@ It also gives the files of a night's snapshot the user's own paths, which accept
 
 from __future__ import annotations
 
+from nomad_testkit.redaction.arguments import hide_secret_arguments
 from nomad_testkit.redaction.known import KnownSecrets
 from nomad_testkit.redaction.names import hide_named_values, is_secret_name
 from nomad_testkit.redaction.private_keys import hide_private_keys
@@ -35,7 +36,7 @@ def redact(text: str) -> str:
     >>> redact("postgres://app:hunter2@db:5432 token_ttl = 30m passwd: 1letmein")
     'postgres://app:(hidden)@db:5432 token_ttl = 30m passwd: (hidden)'
     """
-    return hide_named_values(hide_known(text))
+    return hide_named_values(hide_secret_arguments(hide_known(text)))
 
 
 def hide_known(text: str) -> str:

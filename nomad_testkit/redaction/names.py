@@ -169,7 +169,7 @@ def _quoted(name: str, found: re.Match[str]) -> str | None:
     group = next(one for one in groups if found[one] is not None)
     value = found[group]
     low = value.lower()
-    if not value or _is_harmless(value) or low in ("true", "false", "null", "none"):
+    if not value or is_harmless(value) or low in ("true", "false", "null", "none"):
         return None
     if _PLURAL.search(name) and value.isdigit():
         return None
@@ -181,7 +181,7 @@ def _quoted(name: str, found: re.Match[str]) -> str | None:
     return found[0][:begin] + HIDDEN + found[0][end:]
 
 
-def _is_harmless(value: str) -> bool:
+def is_harmless(value: str) -> bool:
     """Return whether a value is a placeholder, a path, or redacted already."""
     return is_reference(value) or _PATH.match(value) is not None or value.startswith(_HIDDEN_IN)
 
@@ -189,7 +189,7 @@ def _is_harmless(value: str) -> bool:
 def _is_value(name: str, value: str, after: str, *, spaced: bool) -> bool:
     """Return whether an unquoted word is a value, rather than a type, an expression or part of a sentence."""
     word = value.rstrip(".:!?").lower()
-    if _is_harmless(value) or word in PLAIN or _METAVAR.match(value):
+    if is_harmless(value) or word in PLAIN or _METAVAR.match(value):
         return False
     if spaced and _is_prose(name, word, after):
         return False
@@ -231,7 +231,7 @@ def _after_space(text: str, match: re.Match[str], found: re.Match[str]) -> str |
     if match["option"]:
         if kind in ("double", "single"):
             return _quoted(match["name"], found)
-        if kind != "bare" or raw.startswith(("-", "|", "=")):
+        if kind != "bare" or raw == "#" or raw.startswith(("-", "|", "=")):
             return None
         return HIDDEN if _is_value(match["name"], raw, text[found.end() :], spaced=True) else None
     uuid = _UUID.match(text, found.start())

@@ -157,7 +157,7 @@ def test_what_only_looks_like_a_secret_stays(text: str) -> None:
     assert redact(text) == text
 
 
-PIECES = ["a", "token", "token=", "token: {", '{"a":', "curl ", "://a:", "pass ", "x=(", "AKIA "]
+PIECES = ["a", "token", "token=", "token: {", '{"a":', "curl ", "://a:", "pass ", "x=(", "AKIA ", '"-token", "']
 
 
 @pytest.mark.parametrize("piece", [*PIECES, "-----BEGIN PRIVATE KEY-----\n"])
