@@ -21,6 +21,7 @@ from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.provision.terraform.tool import LOCK_FILE
 from nomad_testkit.provision.terraform.versions import PROVIDER, versions_in
 from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
+from nomad_testkit.redaction.arguments import hide_secret_arguments
 from nomad_testkit.redaction.safe_code import masked_code
 
 _HCL = (".tf", ".tofu", ".hcl", ".nomad", ".tfvars")
@@ -108,8 +109,10 @@ class Hunks:
         files = [side.top / edit.path for side in (self.old, self.new)]
         is_encrypted = not self._decrypted.isdisjoint([*files, *(file.resolve() for file in files)])
         is_secret = is_encrypted or is_likely_secret(Path(edit.path)) or any(map(is_secret_name, edit.within))
+        above = "".join(self.old.files.get(edit.path, [])[: edit.start])  # an option may be on an unchanged line
         for sign, lines in (("-", edit.removed), ("+", edit.added)):
-            for line in hide_known("".join(lines)).splitlines():
+            own = hide_secret_arguments(above + "".join(lines)).split("\n", above.count("\n"))[-1]
+            for line in hide_known(own).splitlines():
                 if is_secret or "\0" in line:
                     name = re.match(r"\s*[a-z_]+\s*= ", line)
                     yield f"{sign} {name[0] if name else ''}{HIDDEN}"

@@ -97,6 +97,12 @@ def test_values_in_var_files_are_hidden(tmp_path: Path) -> None:
     assert found.details[1:] == ("    - db = (hidden)", "    + db = (hidden)")
 
 
+def test_an_item_is_hidden_although_its_option_is_on_an_unchanged_line(tmp_path: Path) -> None:
+    old, new = (f'args = [\n  "-password",\n  "{word}",\n]\n' for word in ("Walrus42", "Walrus43"))
+    hunks = hunks_of(tmp_path, {"main": old}, {"main": new})
+    assert list(hunks.shown_lines(hunks.every[0].edits[0])) == ['-   "(hidden)",', '+   "(hidden)",']
+
+
 def test_lines_that_git_has_only_encrypted_are_hidden(tmp_path: Path) -> None:
     hunks = hunks_of(tmp_path, *({"main": "", "boot.sh": f"echo {word}\n"} for word in ("marlin", "swordfish")))
     encrypt_in_git(hunks.new.top, "boot.sh")
