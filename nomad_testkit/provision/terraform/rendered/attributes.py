@@ -18,6 +18,7 @@ from nomad_testkit.ec2.api.user_data import decompressed
 from nomad_testkit.provision.terraform.rendered.generated import Generated
 from nomad_testkit.provision.terraform.state import Resource
 from nomad_testkit.redaction import HIDDEN, hide_known, is_secret_name
+from nomad_testkit.redaction.arguments import hide_secret_arguments, without_secret_arguments
 from nomad_testkit.redaction.safe_code import masked_code, words_in
 
 _DEFAULT = re.compile(r"[A-Za-z_-]{1,24}\d?")
@@ -69,11 +70,12 @@ class Attributes:
         if isinstance(value, str) and (name.startswith("user_data") or "\n" in value):
             # Twice: a generated key may be encoded within it.
             text = _unpacked(self._generated.with_addresses(_decoded(value) or value))
-            return [self._masked(line) for line in _without_keys(self._generated.with_addresses(text)).splitlines()]
+            text = _without_keys(self._generated.with_addresses(text))
+            return list(map(self._masked, text.splitlines(), hide_secret_arguments(text).splitlines()))
         if isinstance(value, dict):
             return sorted(self._pairs(value, is_block=False))
         if isinstance(value, list):
-            return sorted(self._item(name, one) for one in value)
+            return self._items(name, value)
         return self._line(name, value)
 
     def _pairs(self, values: Mapping[str, Any], *, is_block: bool) -> Iterator[str]:
@@ -83,24 +85,28 @@ class Attributes:
                 shown = key if is_block and _ARGUMENT.fullmatch(key) else self._line("", key)
                 yield f"{shown}={self._line(key, value)}"
 
-    def _item(self, name: str, value: Any) -> str:
-        return self._line(name, value, is_block=True)
+    def _items(self, name: str, values: list[Any]) -> list[str]:
+        shown = without_secret_arguments([one if isinstance(one, str) else "" for one in values])
+        return sorted(
+            self._masked(one, HIDDEN) if text == HIDDEN else self._line(name, one, is_block=True)
+            for one, text in zip(values, shown, strict=True)
+        )
 
     def _line(self, name: str, value: Any, *, is_block: bool = False) -> str:
         value = _parsed(value)
         if isinstance(value, dict):
             return f"{{{' '.join(sorted(self._pairs(value, is_block=is_block)))}}}"
         if isinstance(value, list):
-            items = sorted(self._item(name, one) for one in value)
+            items = self._items(name, value)
             return items[0] if len(items) == 1 else f"[{', '.join(items)}]"
         text = self._generated.with_addresses(value) if isinstance(value, str) else json.dumps(value)
         if is_secret_name(name) and text and not isinstance(value, bool):
             return HIDDEN
         return self._masked(" ".join(_without_keys(text).split()))
 
-    def _masked(self, line: str) -> str:
+    def _masked(self, line: str, in_context: str = "") -> str:
         """Show only the words that the configuration has too: all others come from variables or data sources."""
-        shown = masked_code(line, lambda word: word in self._public or bool(_NUMBER.fullmatch(word)))
+        shown = masked_code(in_context or line, lambda word: word in self._public or bool(_NUMBER.fullmatch(word)))
         return self._with_checksum(line, shown)
 
     def _with_checksum(self, line: str, shown: str) -> str:

@@ -81,6 +81,18 @@ def test_any_attribute_shows_only_words_of_the_repository(tmp_path: Path, value:
     assert (facts["name"], facts["size"]) == ("front", "t3.micro")
 
 
+@pytest.mark.parametrize("form", ['["-password", "{}"]', 'args = [\n  "-password",\n  "{}",\n]'])
+def test_an_item_after_a_secret_option_is_hidden_and_still_compared(tmp_path: Path, form: str) -> None:
+    main = 'resource "aws_lb" "a" {\n comment = var.a\n}\n# args -password Walrus42 Walrus43'
+    facts = []
+    for word in ("Walrus42", "Walrus43"):
+        resource = Resource("", "aws_lb", "a", None, {"comment": form.format(word)})
+        generated = Generated(State((resource,)), Module.read(write(tmp_path, main=main)), main)
+        facts.append(Attributes(generated, main).of(resource))
+    assert "Walrus" not in str(facts)
+    assert facts[0] != facts[1]
+
+
 @pytest.mark.parametrize(("earlier", "changes"), [("of the team", 0), ("of the other team", 1)])
 def test_a_record_that_has_masked_less_shows_no_change(earlier: str, changes: int) -> None:
     old = {"resource aws_lb.a": {"comment": earlier}}
