@@ -24,7 +24,7 @@ PLUMBING = {
     "Agent": "describe from_description",
     "Job": "follow changes host_name note_verb with_dispatched all_allocations note_tasks",
     "Deployment": "parse goes_on canaries awaits_promotion unhealthy_canaries",
-    "Settings": "sources sensitive ami_labels changes_examples with_line in_force described is_secret",
+    "Settings": "sources sensitive ami_labels changes_examples has_internet with_line in_force described is_secret",
     "cluster.clients.ConsulClient": f"{_OF_CLIENTS} writable visible_members",
     "cluster.clients.NomadClient": f"""
         {_OF_CLIENTS} sharing has_pages

@@ -67,6 +67,10 @@ class CloudConfig:
     """The TCP and UDP ports of this machine that hosts can reach."""
     egress: bool = False
     """Whether hosts reach whatever this machine reaches."""
+    provisioning_egress: bool = False
+    """Whether builds and the set-up of hosts do, even without `egress`."""
+    scheduler: str = ""
+    """Matches the command lines of the processes that start jobs; empty matches all."""
     machine_addresses: Sequence[str] = ()
     """The addresses of this machine itself, which hosts never reach."""
     sites: dict[str, str] = field(default_factory=dict)
@@ -81,6 +85,11 @@ class CloudConfig:
     """With egress, the descriptors of this machine's network and mount namespace, in which images are pulled."""
     installer: int = -1
     """The descriptor of the socket through which the warden installs HAProxy."""
+
+    @property
+    def has_internet(self) -> bool:
+        """Whether the cloud has a link to the internet, for all of its hosts or only for some processes."""
+        return self.egress or self.provisioning_egress
 
     def to_json(self) -> str:
         """Serialize the settings, secret key included: send them only through a pipe to the cloud's own process."""

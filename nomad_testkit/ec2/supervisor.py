@@ -28,7 +28,7 @@ from nomad_testkit.ec2.installer import Installer
 from nomad_testkit.ec2.machines.boot_budget import BootBudget
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.layers import ImageStore
-from nomad_testkit.ec2.machines.spec import NO_EGRESS
+from nomad_testkit.ec2.machines.spec import NO_EGRESS, ONLY_PROVISIONING
 from nomad_testkit.ec2.registry.store import Store, machine_skopeo
 from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER, closing_rules, egress_rules
 from nomad_testkit.ec2.vpc.network import (
@@ -106,7 +106,7 @@ class Supervisor:
         threading.Thread(target=self._outlive, args=(maker,), daemon=True).start()
         self._mount()
         open_cloud(self._addresses, self._config.machine_ports)
-        if self._config.egress:
+        if self._config.has_internet:
             apply_rules(egress_rules(self._config.machine_addresses))
         gc.disable()  # while moto loads, it would look through ever more objects that all stay
         self._serve()
@@ -142,6 +142,7 @@ class Supervisor:
         from nomad_testkit.ec2.api.service import CloudApi
         from nomad_testkit.ec2.imds.server import MetadataService
         from nomad_testkit.ec2.machines.isolation import IdPool, Isolation
+        from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
         from nomad_testkit.ec2.machines.registry import Machines
         from nomad_testkit.ec2.machines.runtime import Cloud
         from nomad_testkit.ec2.machines.sizes import HostSizes
@@ -156,15 +157,20 @@ class Supervisor:
         isolation = Isolation(config.isolation)
         sizes = None if config.unlimited else HostSizes()
         ids = IdPool(config.index)
-        cloud = Cloud(_FOLDER, self._cgroups, self._boots, ca.cert_pem, domain, ids, isolation, sizes, config.egress)
+        has_internet = config.has_internet
+        cloud = Cloud(_FOLDER, self._cgroups, self._boots, ca.cert_pem, domain, ids, isolation, sizes, has_internet)
         machines = Machines(images, cloud)
+        gate = None
+        if has_internet and not config.egress:
+            gate = ProvisioningEgress(machines.containers, config.scheduler)
+            gate.start()
         cloud.events = api = CloudApi(
             region=config.region,
             addresses=self._addresses,
             machines=machines,
             images=config.images,
             credentials=config.credentials,
-            egress=config.egress,
+            egress=has_internet,
             balancer_folder=_RUN / "balancers",
             before_balancer=Installer(socket.socket(fileno=config.installer)).require_haproxy,
         )
@@ -174,11 +180,13 @@ class Supervisor:
                 machines.explain(view.instance_id, text)
 
         registry = self._registry(ca, explain)
-        api.serve(API_ADDRESS, ca=ca, sites=config.sites, registry=registry)
+        api.serve(API_ADDRESS, ca=ca, sites=config.sites, registry=registry, gate=gate)
         MetadataService(api.instance, METADATA_ADDRESS)
+        why_closed = ONLY_PROVISIONING if gate else NO_EGRESS
         resolver = Resolver(
-            *(config.region, api.instance, EGRESS_RESOLVER if config.egress else None, config.sites),
-            unresolved=lambda address, name: explain(address, f"{name} does not resolve: {NO_EGRESS}"),
+            *(config.region, api.instance, EGRESS_RESOLVER if has_internet else None, config.sites),
+            unresolved=lambda address, name: explain(address, f"{name} does not resolve: {why_closed}"),
+            may_leave=lambda address: gate is None or gate.resolves_for(address),
             records=api.records,
             is_registry=registry.serves,
         )
@@ -214,7 +222,7 @@ class Supervisor:
         from nomad_testkit.ec2.registry.front import RegistryFront
 
         config, skopeo = self._config, None
-        if config.egress:
+        if config.has_internet:
             address = self._addresses.public(API_ADDRESS)
             skopeo = machine_skopeo(address, config.state_dir, config.machine_namespaces, config.pull_variables)
         store = Store(_RUN / "registry", skopeo)

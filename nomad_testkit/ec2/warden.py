@@ -104,8 +104,8 @@ class Warden:
         cloud: subprocess.Popen[str] | None = None
         try:
             self._cgroups.create()
-            own = tuple(machine_addresses()) if self._config.egress else ()
-            kinds = ("net", "mnt") if self._config.egress else ()
+            own = tuple(machine_addresses()) if self._config.has_internet else ()
+            kinds = ("net", "mnt") if self._config.has_internet else ()
             namespaces = [os.open(f"/proc/self/ns/{kind}", os.O_RDONLY) for kind in kinds]
             with start_installer(self._config.pull_variables) as installer:
                 config = replace(
@@ -172,7 +172,7 @@ class Warden:
         if self._config.users is not None:  # before the cloud can be reached
             self._filter = CallerFilter(self._addresses.link, self._config.users)
         join_machine(self._addresses, cloud.pid)
-        if self._config.egress:
+        if self._config.has_internet:
             self._egress = open_egress(cloud.pid)
 
     def _await_end(self, cloud: subprocess.Popen[str]) -> None:

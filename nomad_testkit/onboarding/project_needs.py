@@ -37,7 +37,7 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
     for path in templates:
         needs += [one for one in _for_ansible(path) if one not in needs]
     if settings.target == "embedded":
-        needs.append(programs.requirement("slirp4netns", purpose="egress", optional=not settings.egress))
+        needs.append(programs.requirement("slirp4netns", purpose="egress", optional=not settings.has_internet))
         disk_tools = [name for name in source_images.PROGRAMS if name not in programs.NEEDED]
         imports = _imports_images(settings, template)
         needs += [programs.requirement(name, purpose="source images", optional=not imports) for name in disk_tools]

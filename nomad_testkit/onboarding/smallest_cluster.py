@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 _WHAT = "hosts that boot and run tasks"
 _EXAMPLE = "nomad-consul-colocated-cluster"
-_OF_THE_MACHINE = ("region", "egress", "unlimited", *AGENTS)
+_OF_THE_MACHINE = ("region", "egress", "provisioning_egress", "unlimited", *AGENTS)
 """The user's settings that apply. The others describe their own cluster, whose faults are not this machine's."""
 
 

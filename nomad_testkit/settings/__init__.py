@@ -163,7 +163,12 @@ class Settings:
         None, read.ports, "PORT,...", "TCP and UDP ports on this machine that embedded hosts may connect to", ec2=True
     )
     egress: bool = setting_field(
-        False, read.switch, None, "give embedded hosts the same internet access as this machine", ec2=True, common=True
+        False,
+        read.switch,
+        None,
+        "give embedded hosts and their jobs this machine's internet access",
+        ec2=True,
+        common=True,
     )
     cached_releases: bool = setting_field(
         False,
@@ -467,6 +472,13 @@ class Settings:
         repeatable=True,
         whole=True,
     )
+    provisioning_egress: bool = setting_field(
+        False,
+        read.switch,
+        None,
+        "give builds and the user data of embedded hosts this machine's internet access, but not jobs",
+        ec2=True,
+    )
     ami_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False, kw_only=True)
     """For each of several AMIs, the ``name`` and each ``tag:KEY`` that its template gives it in production."""
 
@@ -545,6 +557,11 @@ class Settings:
     def forbids_boot(self) -> bool:
         """Whether the user has turned the suite `boot` off."""
         return not self.boot and self.source("boot") != "default"
+
+    @property
+    def has_internet(self) -> bool:
+        """Whether builds and user data can download on the embedded target."""
+        return self.egress or self.provisioning_egress
 
     @property
     def changes_examples(self) -> bool:
@@ -762,7 +779,7 @@ STARTS = ("from_ami", "from_amis", "from_example")
 """What a rollout starts from."""
 SOURCES = ("source_mirror", "source_stand_in", "source_images")
 """Where the embedded EC2 gets the source AMIs of templates."""
-_RARELY_USED = ("audit_strict", "boot", "accept_losses", "source_required", *SOURCES)
+_RARELY_USED = ("audit_strict", "boot", "accept_losses", "source_required", "provisioning_egress", *SOURCES)
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES, *OF_EXAMPLE)
 """How an example is deployed."""
 JOBS = (

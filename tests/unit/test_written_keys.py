@@ -19,6 +19,7 @@ ROWS: dict[str, list[str]] = tomllib.loads((ROOT / "tests/written_keys.toml").re
 ONLY_MENTIONED = {"nomad_clients", "nomad_example", "nomad_servers"}
 ONLY_AS_COMMENTS = {
     "nomad_consul_version",
+    "nomad_egress",
     "nomad_job_var_file",
     "nomad_more_examples",
     "nomad_nomad_version",

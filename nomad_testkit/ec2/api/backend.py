@@ -257,6 +257,7 @@ class Instances(Ec2Part):
             size=Size(kind["MemoryInfo"]["SizeInMiB"], kind["VCpuInfo"]["DefaultVCpus"], mhz),
             nvme=nitro,
             is_virtual={tag["key"]: tag["value"] for tag in instance.get_tags()}.get(RUNTIME_TAG) == QEMU,
+            is_build=self.held_lookups.is_build(self.client()),
             instance_type=instance.instance_type,
             image_gib=int(self.amis[bootable(instance.image_id)].volume_size),
             device_nodes=formats_volumes(instance.user_data),

@@ -19,7 +19,7 @@ from werkzeug.wrappers import Response
 from werkzeug.wsgi import ClosingIterator
 
 from nomad_testkit.ec2.api.errors import ApiError
-from nomad_testkit.ec2.machines.spec import EXPLANATION, NO_EGRESS, InstanceView
+from nomad_testkit.ec2.machines.spec import EXPLANATION, NO_EGRESS, ONLY_PROVISIONING, InstanceView
 from nomad_testkit.ec2.vpc.download_names import CHECK_IP, Download, public_download
 from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER
 from nomad_testkit.ec2.vpc.network import INTERNET_LINK
@@ -27,6 +27,7 @@ from nomad_testkit.errors import errors_as
 
 if TYPE_CHECKING:
     from nomad_testkit.ec2.api.hardware import Hardware
+    from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
 
 _SECONDS = 60.0
 _CHUNK = 1 << 18
@@ -73,8 +74,10 @@ class PublicDownloads:
         hardware: Hardware,
         instance: Callable[[str], InstanceView | None],
         closed: Callable[[], Iterable[str]],
+        gate: ProvisioningEgress | None,
     ) -> None:
         self._api, self._hardware, self._instance, self._closed = api, hardware, instance, closed
+        self._gate = gate
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         headers = {name.lower(): value for name, value in EnvironHeaders(environ)}
@@ -97,6 +100,9 @@ class PublicDownloads:
             return Response(f"{address}\n")(environ, start_response)
         if not self._hardware.egress:
             return refuse(HTTPStatus.FORBIDDEN, f"egress is off: {NO_EGRESS}")
+        is_of_machine = address == self._hardware.addresses.machine_address
+        if self._gate and not (is_of_machine or self._gate.admits(address, int(environ["REMOTE_PORT"]))):
+            return refuse(HTTPStatus.FORBIDDEN, ONLY_PROVISIONING)
         # A gateway endpoint leads to S3 without such a route.
         if not download.bucket and address in self._closed():
             return refuse(HTTPStatus.FORBIDDEN, "the subnet of this host has no route to the internet")

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from nomad_testkit.ec2.access_key import AccessKey
     from nomad_testkit.ec2.api.server import ApiServer
     from nomad_testkit.ec2.balancers.registry import Balancers
+    from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
     from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
     from nomad_testkit.ec2.vpc.resolver import Record
     from nomad_testkit.ec2.vpc.security_groups import SecurityGroups
@@ -171,16 +172,20 @@ class CloudApi:
         ca: CertificateAuthority | None = None,
         sites: Mapping[str, str] | None = None,
         registry: RegistryFront | None = None,
+        gate: ProvisioningEgress | None = None,
     ) -> None:
         """Serve HTTP and, with a CA, HTTPS; port 0 means any free port. Raises Ec2Error.
 
-        `sites` are folders that are served too, under these names. So is `registry`, under its own.
+        `sites` are folders that are served too, under these names. So is `registry`, under its own. With a
+        `gate`, only the connections that it admits get public downloads.
         """
         from nomad_testkit.ec2.api.downloads import PublicDownloads
         from nomad_testkit.ec2.api.server import ApiServer
         from nomad_testkit.ec2.api.sites import with_sites
 
-        downloads = PublicDownloads(self._application, self._hardware, self.instance, lambda: self._separated.closed)
+        downloads = PublicDownloads(
+            self._application, self._hardware, self.instance, lambda: self._separated.closed, gate
+        )
         application = with_sites(downloads, sites or {}, self._ec2.held_lookups.hold_download, registry)
         self._hardware.reserved.add(address)
         self._ca = ca

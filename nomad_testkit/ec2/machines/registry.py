@@ -13,6 +13,7 @@ from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage, merged
 from nomad_testkit.ec2.machines.machine import Machine
+from nomad_testkit.ec2.machines.nspawn.guest import NspawnGuest
 from nomad_testkit.ec2.machines.qemu.guest import QemuGuest
 from nomad_testkit.ec2.machines.qemu.image import boot_facts
 from nomad_testkit.ec2.machines.runtime import Cloud, PowerAction
@@ -134,6 +135,11 @@ class Machines:
         """Return what was only simulated, by instance id and kind; terminated hosts are included."""
         records = {name: machine.guest.simulated.all() for name, machine in tuple(self._machines.items())}
         return {name: found for name, found in records.items() if found}
+
+    def containers(self) -> list[NspawnGuest]:
+        """List the hosts that are containers, and have a disk."""
+        guests = [machine.guest for machine in tuple(self._machines.values())]
+        return [guest for guest in guests if isinstance(guest, NspawnGuest) and guest.uses_layers()]
 
     def boot_facts(self, image_id: str) -> dict[str, str]:
         """Return the fields of an image's `BootFacts`. Raises TestkitError."""

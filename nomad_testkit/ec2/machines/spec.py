@@ -14,7 +14,8 @@ EXPLANATION = "embedded EC2: "
 """The beginning of each line on a console by which the cloud, not the host, explains something."""
 POWERED_ON = f"{EXPLANATION}the virtual machine is powered on"
 """Begins the console output of each boot of a virtual machine."""
-NO_EGRESS = "hosts reach the internet only with --nomad-egress"
+NO_EGRESS = "hosts reach the internet only with --nomad-egress or --nomad-provisioning-egress"
+ONLY_PROVISIONING = "only builds and the set-up of hosts reach the internet; for jobs, use --nomad-egress"
 USUAL_MHZ = 2500
 """For the oldest instance types, whose speed AWS does not state."""
 RUNTIME_TAG, QEMU = "nomad-testkit-runtime", "qemu"
@@ -54,6 +55,8 @@ class MachineSpec:
     root_volume_gib: int
     is_virtual: bool = field(default=False, kw_only=True)
     """Whether it boots its AMI's own kernel, in a virtual machine."""
+    is_build: bool = field(default=False, kw_only=True)
+    """Whether a build of an AMI has launched it."""
     instance_type: str = field(default="", kw_only=True)
     image_gib: int = field(default=0, kw_only=True)
     """The size of its AMI's snapshot."""
@@ -69,6 +72,11 @@ class MachineSpec:
     """Whether the names of its volumes lead to block device nodes, rather than to their folders."""
     uefi: bool = False
     """Whether EC2 would boot its AMI on its instance type with UEFI, rather than with a BIOS."""
+
+    @property
+    def addresses(self) -> list[str]:
+        """The private addresses that it was launched with."""
+        return [link.private_ip for link in (self.link, *self.links)]
 
 
 class MachineEvents(Protocol):

@@ -49,7 +49,7 @@ class Resolver:
     too. `unresolved` gets the address of each host that looks up a name which only the internet has, and the name.
     `records` returns the records of load balancers and Route 53 for a name and the address of a client: none for a name
     that must not exist, and None for one that they do not decide. `is_registry` accepts the names of container
-    registries, which are sites too.
+    registries, which are sites too. `may_leave` accepts the addresses of the clients for which `upstream` is asked.
     """
 
     def __init__(
@@ -61,9 +61,10 @@ class Resolver:
         unresolved: Callable[[str, str], None] = lambda address, name: None,
         records: Callable[[str, str], list[Record] | None] = lambda name, address: None,
         is_registry: Callable[[str], bool] = lambda name: False,
+        may_leave: Callable[[str], bool] = lambda address: True,
     ) -> None:
         self._lookup, self._records = lookup, records
-        self._upstream, self._unresolved = upstream, unresolved
+        self._upstream, self._unresolved, self._may_leave = upstream, unresolved, may_leave
         self._is_site: Callable[[str], bool] = lambda name: name in sites or is_registry(name)
         self._private = private_domain(region)
         self._public = public_domain(region)
@@ -98,17 +99,18 @@ class Resolver:
         try:
             name = str(request.q.qname).rstrip(".").lower()
             outside = not self._is_site(name) and not f".{name}".endswith((*_OWN, *api_domains()))
-            records = self._records(name, handler.client_address[0] if handler else "")
+            client = handler.client_address[0] if handler else ""
+            records = self._records(name, client)
             # A private zone such as `internal` must not hide the names of hosts.
             if records or (records is not None and not name.endswith((self._private, _REVERSE))):
                 self._fill_records(reply, records, lambda query: self.resolve(query, handler, depth + 1), depth)
                 return reply
-            if outside and self._upstream:
+            if outside and self._upstream and self._may_leave(client):
                 tcp = handler is not None and handler.protocol == "tcp"
                 return DNSRecord.parse(request.send(self._upstream, tcp=tcp, timeout=_IDLE))
             self._fill(reply, name)
             if outside and handler is not None and request.q.qtype == QTYPE.A and not _PROBES.fullmatch(name):
-                self._unresolved(handler.client_address[0], name)
+                self._unresolved(client, name)
         except Exception as error:
             log_crash("its resolver", error)
             reply.header.rcode = RCODE.SERVFAIL

@@ -130,12 +130,13 @@ def left_behind(read: ReadTemplate, build: Build) -> Iterator[str]:
 
 
 def _check_egress(review: Review, commands: str, settings: Settings, *, is_bundled: bool) -> None:
-    if settings.target != "embedded" or settings.egress or is_bundled:
+    if settings.target != "embedded" or settings.has_internet or is_bundled:
         return
     sites = set(_DOWNLOADS.findall(commands)) - ({"releases.hashicorp.com"} if settings.cached_releases else set())
     if sites or _INSTALLS.search(commands):
         what = f"the template downloads {'from ' + ', '.join(sorted(sites)) if sites else 'packages'}"
-        review.add("egress", f"{what}, and hosts have no internet access", review.setting("nomad_egress", "true"))
+        remedy = review.setting("nomad_provisioning_egress", "true")
+        review.add("egress", f"{what}, and hosts have no internet access", remedy)
 
 
 def _is_waived(review: Review, rule: str) -> bool:

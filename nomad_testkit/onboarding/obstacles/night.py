@@ -78,6 +78,8 @@ def _check_waivers(review: Review, settings: Settings) -> None:
 
 
 def _check_consents(review: Review, settings: Settings) -> None:
+    if settings.egress and settings.jobs and settings.target == "embedded":
+        review.note("nomad_egress lets the jobs reach the internet; a build needs only nomad_provisioning_egress")
     allowed = settings.allow_outside or ()
     if refused := {name: place for name, place in review.outside.items() if name not in allowed}:
         listed = "".join(f"\n- {name}: {place}" for name, place in refused.items())

@@ -85,6 +85,7 @@ def _planned(values: Values, tool: Tool, progress: Progress) -> TrialPlan:
             allow_outside=(*_ONLY_IN_AN_APPLY, *_harmless(values)),
             artifacts=scratch,
             egress=False,
+            provisioning_egress=False,
             cached_releases=False,
             keep=False,
             source_mirror=NO_DOWNLOADS,

@@ -72,10 +72,13 @@ class RepositorySettings:
         else:
             found._add_template(templates)
         found.add_jobs()
+        found.notes.append("the jobs cannot reach the internet, unless you set nomad_egress")
         found._suggest_ignored()
         found.lines += [
-            "# Hosts may download packages while they are built and while they boot.",
-            "nomad_egress = true",
+            "# The build and the hosts' user data may download. Jobs cannot reach the internet.",
+            "nomad_provisioning_egress = true",
+            "# This would let them, and they do real work with whatever they can reach.",
+            "# nomad_egress = true",
             "# Where KVM works, as on GitHub's runners, a night would also boot the AMI's kernel.",
             "# nomad_testkit has never been run with KVM, so delete this only after your first green night.",
             "nomad_boot = false",

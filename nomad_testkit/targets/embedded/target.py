@@ -38,6 +38,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+SCHEDULER = r"\S*nomad[^/ ]* agent |\S+ (logmon|executor|docker_logger) "
+"""The command line of a Nomad agent, or of the helpers that a binary of any name starts before a task."""
+
 
 def unprotected(images: Sequence[LocalImage]) -> list[str]:
     """Say what the kernel of this machine cannot protect it from."""
@@ -93,7 +96,7 @@ class EmbeddedTarget(OnEc2):
 
         source_lines(settings)  # an unknown system is refused before anything starts
         cache = Cache()
-        if settings.egress:
+        if settings.has_internet:
             with suppress(TestkitError):  # the preflight reports it, with all else that is missing
                 setup.install_programs("slirp4netns")
         if missing := preflight(settings, cache):
@@ -114,7 +117,12 @@ class EmbeddedTarget(OnEc2):
             progress(risk)
         with diagnosis.cgroups_blamed():
             ec2 = EmbeddedEc2.start(
-                region=settings.region, images=images, sites=sites, image_store=imported.store_name(), **options
+                region=settings.region,
+                images=images,
+                sites=sites,
+                image_store=imported.store_name(),
+                scheduler=SCHEDULER,
+                **options,
             )
         target = cls(
             ec2,
@@ -329,7 +337,7 @@ def preflight(settings: Settings, cache: Cache) -> list[Requirement]:
     from nomad_testkit.downloads.agents import missing_agents
 
     folder = diagnosis.cache_folder(cache.root)
-    missing = [*ec2_handle.preflight(egress=settings.egress), *([folder] if folder.state == MISSING else [])]
+    missing = [*ec2_handle.preflight(egress=settings.has_internet), *([folder] if folder.state == MISSING else [])]
     if not os.access(nearest_existing(cache.root), os.X_OK):  # as root's is; the other checks read it
         return missing
     folders = [

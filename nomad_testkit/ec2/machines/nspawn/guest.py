@@ -78,6 +78,15 @@ class NspawnGuest:
         """The whole root file system."""
         return self._folder / "root"
 
+    @property
+    def leader(self) -> int | None:
+        """The pid of its init, while it runs."""
+        return self._leader
+
+    def pids(self) -> list[int]:
+        """List its processes, including systemd-nspawn."""
+        return self._cloud.cgroups.pids(self.spec.instance_id)
+
     def uses_layers(self) -> bool:
         return self.root.is_mount()
 
@@ -275,7 +284,7 @@ class NspawnGuest:
             base=self.base,
             isolated=isolation is not Isolation.NONE,
             cgroups=entries,
-            pids=lambda: self._cloud.cgroups.pids(self.spec.instance_id),
+            pids=self.pids,
             only_v2=all(self._cloud.cgroups.parents.values()),
             processors=self._size.processors if self._size else "",
         )
