@@ -20,6 +20,8 @@ nomad-embedded:
   variables:
     # nomad-testkit downloads Packer, and the OpenTofu that it is tested with. For Terraform, write terraform/VERSION.
     TOOLS: ""
+    # Before Linux 6.3, root on a host can take over the runner, so your AMIs boot only with this consent.
+    # NOMAD_TESTKIT_TRUST_IMAGES: "true"
     GIT_DEPTH: "0" # a night needs the commits since the last good one
     # Agents, images, the history and the kept AMIs. Only root can keep their files' owners, hence one archive.
     # Beside the checkout, which is on a volume: a host's overlay cannot be stacked on the container's.

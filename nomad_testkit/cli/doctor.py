@@ -34,7 +34,7 @@ from nomad_testkit.targets import requirements
 @click.option("--fix", is_flag=True, help="Install what is missing, and build what the first deployment would build.")
 @click.option("--optional", "with_optional", is_flag=True, help="With --fix: install optional tools too.")
 @click.option("--quiet", is_flag=True, help="List only the requirements that are missing.")
-@settings_options("target", "region", "terraform", "egress", "provisioning_egress", *AGENTS)
+@settings_options("target", "region", "terraform", "egress", "provisioning_egress", "trust_images", *AGENTS)
 @json_option
 def doctor(fix: bool, with_optional: bool, quiet: bool, as_json: bool, **given: Any) -> None:
     """Check the requirements of a deployment, and show how to fix those that are not met.

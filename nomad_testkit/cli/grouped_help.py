@@ -40,7 +40,7 @@ _GROUPS = {
     "Cluster": "--servers --clients --timeout --other-hosts --credential --bootstrap-acls --consul-* --nomad-*",
     "Jobs": "--job*",
     "Faults": "--fault-* --election-timeout --heal-timeout",
-    "Embedded EC2": "--users --machine-ports --egress --provisioning-egress --cached-releases --unlimited",
+    "Embedded EC2": "--users --machine-ports --*egress --cached-releases --unlimited --trust-images",
     "AWS": "--aws-* --record",
     "Output": "--artifacts --report --pause --verbose --json --help*",
 }

@@ -61,8 +61,10 @@ class CloudConfig:
     credentials: AccessKey
     isolation: str = "full"
     """A value of `isolation.Isolation`."""
-    users: Sequence[int] | None = None
-    """The ids of the users of this machine who may call the cloud and its hosts; None if the kernel cannot filter."""
+    trust_images: bool = False
+    """Whether any image boots although the isolation is not full."""
+    users: Sequence[int] = (0,)
+    """The ids of the users of this machine who may call the cloud and its hosts."""
     machine_ports: Sequence[int] = ()
     """The TCP and UDP ports of this machine that hosts can reach."""
     egress: bool = False

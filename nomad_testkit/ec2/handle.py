@@ -53,6 +53,9 @@ END_TIMEOUT = 60.0
 COPY_TIMEOUT = 600.0
 """Seconds that saving an image may take."""
 
+KEPT_AWAY = "other users kept away from hosts"
+
+_NEWER_KERNEL = "use Linux 5.12 and nftables 0.9.9, or newer ones; in a container, run it with --privileged"
 _CREATED = "Created by CreateImage("
 """In the descriptions of the snapshots of AMIs that were made in a cloud."""
 _PROGRAMS = ("systemd-nspawn", "nft", "ip", "unshare", "setpriv", "mount")
@@ -62,6 +65,8 @@ def preflight(*, egress: bool = False) -> list[Requirement]:
     """List what this machine lacks for an embedded EC2, whose hosts reach the internet with `egress`."""
     # Root first: a summary shows only one, and other users often lack /usr/sbin in their PATH.
     lacking = [*missing_machine(), *missing(*_PROGRAMS, *(["slirp4netns"] if egress else []))]
+    if not lacking and (why := missing_filter()):
+        lacking.append(Requirement(KEPT_AWAY, _NEWER_KERNEL, where=why))
     if not Path("/sys/fs/cgroup").is_dir():
         lacking.append(Requirement("cgroups", "mount them at /sys/fs/cgroup: the hosts' systemd needs them"))
     return lacking
@@ -125,16 +130,18 @@ class EmbeddedEc2:
         Only root, the user behind sudo and the user ids in `users` can reach the cloud and its hosts.
         Each of `sites`, such as ``releases.example.com``, is a folder that hosts find under this name.
         `options` are fields of `CloudConfig`, such as `egress`, `machine_ports` and `unlimited`.
-        `isolation` defaults to the strongest that this machine supports. Raises Ec2Error with the end of the cloud's
-        log if it does not start.
+        `isolation` defaults to the strongest that this machine supports; with a weaker one, only bundled images boot,
+        unless `trust_images` is set. Raises Ec2Error, with the end of the cloud's log if it does not start.
         """
+        if why := missing_filter():
+            raise Ec2Error(f"any user of this machine would reach the hosts, since {why}; {_NEWER_KERNEL}")
         resolved = tuple(replace(image, layers=tuple(layer.resolve() for layer in image.layers)) for image in images)
         if isolation is None:
             layers = {layer for image in resolved for layer in image.layers}
             isolation = Isolation.REDUCED if missing_isolation(*layers) else Isolation.FULL
         config = CloudConfig(
             *("", region, -1, {}, resolved, AccessKey.generate(), isolation.value),
-            users=None if missing_filter() else callers(users, os.environ),
+            users=callers(users, os.environ),
             sites={name: str(folder) for name, folder in (sites or {}).items()},
             pull_variables=pull_variables(os.environ),
             **options,

@@ -158,7 +158,11 @@ class Supervisor:
         sizes = None if config.unlimited else HostSizes()
         ids = IdPool(config.index)
         has_internet = config.has_internet
-        cloud = Cloud(_FOLDER, self._cgroups, self._boots, ca.cert_pem, domain, ids, isolation, sizes, has_internet)
+        cloud = Cloud(
+            *(_FOLDER, self._cgroups, self._boots, ca.cert_pem, domain, ids, isolation, sizes),
+            egress=has_internet,
+            trusts_images=config.trust_images,
+        )
         machines = Machines(images, cloud)
         gate = None
         if has_internet and not config.egress:

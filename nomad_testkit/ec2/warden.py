@@ -169,15 +169,15 @@ class Warden:
             return Pending("it is in the machine's namespace") if theirs == own else Ok(None)
 
         wait_until("the cloud's network namespace", probe, deadline=Deadline.after(60), interval=0.005)
-        if self._config.users is not None:  # before the cloud can be reached
-            self._filter = CallerFilter(self._addresses.link, self._config.users)
+        self._filter = CallerFilter(self._addresses.link, self._config.users)  # before the cloud can be reached
         join_machine(self._addresses, cloud.pid)
         if self._config.has_internet:
             self._egress = open_egress(cloud.pid)
 
     def _await_end(self, cloud: subprocess.Popen[str]) -> None:
         """Wait for the cloud to end; it is killed if its filter ends, so that other users can never reach it."""
-        ends = [pidfd_open(pid) for pid in (cloud.pid, *([self._filter.pid] if self._filter else ()))]
+        assert self._filter is not None
+        ends = [pidfd_open(pid) for pid in (cloud.pid, self._filter.pid)]
         try:
             first, _, _ = select.select(ends, [], [])
         finally:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import os
 import re
+from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit import programs
 from nomad_testkit.downloads import source_images
-from nomad_testkit.errors import Requirement, TestkitError
+from nomad_testkit.errors import MISSING, Requirement, TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.settings import ENV_PREFIX, NO_DOWNLOADS, Settings
 from nomad_testkit.settings.ini_files import IniFiles
@@ -41,7 +42,18 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
         disk_tools = [name for name in source_images.PROGRAMS if name not in programs.NEEDED]
         imports = _imports_images(settings, template)
         needs += [programs.requirement(name, purpose="source images", optional=not imports) for name in disk_tools]
+        if (templates or settings.ami or settings.amis or settings.source_images) and not settings.trust_images:
+            needs += _trust()
     return needs
+
+
+def _trust() -> list[Requirement]:
+    """Require a consent if this machine is not safe from the project's own images."""
+    from nomad_testkit.downloads.cache import Cache
+    from nomad_testkit.targets.embedded.requirements import isolation
+
+    found = isolation(Cache().root)
+    return [replace(found, what="a consent to boot your own images", optional=False)] if found.state == MISSING else []
 
 
 def on_demand_in_use(settings: Settings, ini: IniFiles) -> set[str]:

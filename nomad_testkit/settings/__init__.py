@@ -479,6 +479,13 @@ class Settings:
         "give builds and the user data of embedded hosts this machine's internet access, but not jobs",
         ec2=True,
     )
+    trust_images: bool = setting_field(
+        False,
+        read.switch,
+        None,
+        "boot other AMIs than the bundled one even if root on an embedded host can take over this machine",
+        ec2=True,
+    )
     ami_labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False, kw_only=True)
     """For each of several AMIs, the ``name`` and each ``tag:KEY`` that its template gives it in production."""
 
@@ -779,7 +786,15 @@ STARTS = ("from_ami", "from_amis", "from_example")
 """What a rollout starts from."""
 SOURCES = ("source_mirror", "source_stand_in", "source_images")
 """Where the embedded EC2 gets the source AMIs of templates."""
-_RARELY_USED = ("audit_strict", "boot", "accept_losses", "source_required", "provisioning_egress", *SOURCES)
+_RARELY_USED = (
+    "audit_strict",
+    "boot",
+    "accept_losses",
+    "source_required",
+    "provisioning_egress",
+    "trust_images",
+    *SOURCES,
+)
 DEPLOYING = ("target", "region", "terraform", "allow_outside", *EC2_OPTIONS, *AGENTS, *SOURCES, *OF_EXAMPLE)
 """How an example is deployed."""
 JOBS = (

@@ -139,7 +139,11 @@ def hosts(
             reached = [ports.named] if isolation is Isolation.NONE else []
             cloud = stack.enter_context(
                 EmbeddedEc2.start(
-                    region="us-east-1", images=[debian, hostile], isolation=isolation, machine_ports=reached
+                    region="us-east-1",
+                    images=[debian, hostile],
+                    isolation=isolation,
+                    machine_ports=reached,
+                    trust_images=True,
                 )
             )
             launch = Launch(cloud, tmp_path_factory.mktemp("key"))

@@ -81,6 +81,9 @@ class FakeMachines:
     def has_image(self, image_id: str) -> bool:
         return image_id in self.images
 
+    def is_trusted(self, image_id: str) -> bool:
+        return True
+
     def copy_image(self, source_id: str, image_id: str) -> None:
         assert source_id in self.images
         self.images.add(image_id)

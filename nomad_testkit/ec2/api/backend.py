@@ -36,6 +36,7 @@ from nomad_testkit.ec2.api.run_instances import (
 )
 from nomad_testkit.ec2.api.user_data import formats_volumes, names_ens5
 from nomad_testkit.ec2.api_failures import log_crash
+from nomad_testkit.ec2.machines.isolation import untrusted
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG, USUAL_MHZ, MachineSpec, Size
 from nomad_testkit.errors import TestkitError
 
@@ -228,6 +229,8 @@ class Instances(Ec2Part):
             raise EC2ClientError("InvalidAMIID.NotFound", f"The image id '[{image_id}]' does not exist")
         if image.state != "available" or not self.hardware.machines.has_image(image_id):
             raise EC2ClientError("InvalidAMIID.Unavailable", f"The image ID '{image_id}' is not available")
+        if not self.hardware.machines.is_trusted(image_id):
+            raise EC2ClientError("UnsupportedOperation", untrusted(image_id))
         return self.shown(self.as_asked_for(asked))  # type: ignore[no-any-return]
 
     def _subnet_of(self, request: Mapping[str, Any]) -> Any:

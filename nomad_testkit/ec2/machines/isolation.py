@@ -25,6 +25,10 @@ IDS = 65536
 FIRST_BASE = 0x30000000
 """Within the range that systemd reserves for containers, and outside the ranges in /etc/subuid."""
 HOSTS_OF_A_CLOUD = 512
+TRUST_REMEDY = (
+    "use Linux 6.3 or newer with user namespaces, and cache and state directories on ext4, XFS or Btrfs; or, if you "
+    "trust your images with this machine, set nomad_trust_images = true or NOMAD_TESTKIT_TRUST_IMAGES=true"
+)
 
 
 class Isolation(enum.Enum):
@@ -64,6 +68,13 @@ class IdPool:
         """Free the range that begins at `base`; no file or process may still have its ids."""
         with self._lock:
             self._taken.discard((base - self._first) // IDS)
+
+
+def untrusted(what: str) -> str:
+    """Return why something may not boot on a machine without full isolation."""
+    return (
+        f"{what} is refused: root on a host can take over this machine, so only the bundled AMI boots; {TRUST_REMEDY}"
+    )
 
 
 def is_of_a_host(number: int) -> bool:

@@ -214,6 +214,8 @@ class LocalImage:
     """Whether it only has the name of a vendor's AMI, so that the real one is preferred."""
     placeholder: bool = False
     """Whether it only takes the place of other AMIs: it fits every instance type, and launches like those AMIs."""
+    bundled: bool = False
+    """Whether this package alone has made it, so that it boots without the user's trust."""
 
     @classmethod
     def from_fields(cls, raw: Mapping[str, Any]) -> LocalImage:
@@ -227,8 +229,11 @@ class ImageStore:
 
     def __init__(self, folder: Path, images: Iterable[LocalImage]) -> None:
         self._folder = folder
-        self._layers = {image.image_id: image.layers for image in images}
+        self._layers: dict[str, tuple[Path, ...]] = {}
+        self._bundled: set[tuple[Path, ...]] = set()
         self._lock = threading.Lock()
+        for image in images:
+            self.include(image)
 
     def has(self, image_id: str) -> bool:
         """Whether there is an image with this id."""
@@ -271,6 +276,12 @@ class ImageStore:
         """Add an image that is on this machine's disk."""
         with self._lock:
             self._layers[image.image_id] = image.layers
+            if image.bundled:
+                self._bundled.add(image.layers)
+
+    def is_bundled(self, image_id: str) -> bool:
+        """Whether an image has exactly the files of a bundled one, as its copy does."""
+        return self.layers(image_id) in self._bundled
 
     def needs(self, layer: Path) -> bool:
         """Whether any image has this layer."""

@@ -11,6 +11,7 @@ from typing import Any
 
 from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.image_root import ImageRoot
+from nomad_testkit.ec2.machines.isolation import Isolation
 from nomad_testkit.ec2.machines.layers import ImageStore, LocalImage, merged
 from nomad_testkit.ec2.machines.machine import Machine
 from nomad_testkit.ec2.machines.nspawn.guest import NspawnGuest
@@ -156,6 +157,11 @@ class Machines:
     def has_image(self, image_id: str) -> bool:
         """Whether hosts can be booted from this image."""
         return self._images.has(image_id)
+
+    def is_trusted(self, image_id: str) -> bool:
+        """Whether this machine is safe from an image's root, or its user has taken that risk."""
+        cloud = self._cloud
+        return cloud.isolation is Isolation.FULL or cloud.trusts_images or self._images.is_bundled(image_id)
 
     def include_image(self, image: LocalImage, snapshots: Mapping[str, Path]) -> None:
         """Add an image of this machine's disk, and the content of the snapshots of its data volumes."""

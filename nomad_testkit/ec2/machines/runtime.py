@@ -59,6 +59,8 @@ class Cloud:
     """None if hosts may use the whole machine."""
     egress: bool = False
     """Whether hosts reach the internet."""
+    trusts_images: bool = False
+    """Whether any image boots although the isolation is not full."""
     events: MachineEvents = field(init=False)
     """Set once there is an API, which needs the machines first."""
 

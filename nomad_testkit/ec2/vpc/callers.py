@@ -98,5 +98,5 @@ def missing_filter() -> str:
     try:
         run("unshare", "--net", "nft", "-f", "-", stdin=rules, error=Ec2Error)
     except Ec2Error as error:
-        return f"nftables does not support tables with an owner (Linux 5.12 does): {str(error).splitlines()[0]}"
+        return f"nftables cannot create a table with an owner: {str(error).splitlines()[0]}"
     return ""

@@ -52,7 +52,7 @@ def docker_image(cache: Cache, below: str, layers: Sequence[Path], *, region: st
     description = "Debian with Consul, Nomad, Docker and the CNI plugins"
     # Not nomad-consul-*: lookups by that name expect the image without Docker.
     name, layers = "docker-nomad-consul", (content / "layer", *layers)
-    return LocalImage(docker_image_id(below), name, layers, description, architecture, placeholder=True)
+    return LocalImage(docker_image_id(below), name, layers, description, architecture, placeholder=True, bundled=True)
 
 
 def debian_packages(cache: Cache, names: Sequence[str], progress: Progress) -> list[Path]:

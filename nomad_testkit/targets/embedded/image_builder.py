@@ -60,7 +60,7 @@ def agents_image(
     )
     layers = (content / "layer", *below.layers)
     return LocalImage(
-        image_id(key), name, layers, f"{below.name} with {versions}", below.architecture, placeholder=True
+        image_id(key), name, layers, f"{below.name} with {versions}", below.architecture, placeholder=True, bundled=True
     )
 
 

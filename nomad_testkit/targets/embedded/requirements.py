@@ -13,9 +13,8 @@ from nomad_testkit.downloads import agents, base_image, prepare
 from nomad_testkit.downloads.agents.sources import cached_agent, wanted
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2 import handle
-from nomad_testkit.ec2.machines.isolation import missing_isolation
+from nomad_testkit.ec2.machines.isolation import TRUST_REMEDY, missing_isolation
 from nomad_testkit.ec2.registry import store
-from nomad_testkit.ec2.vpc.callers import missing_filter
 from nomad_testkit.errors import LATER, MISSING, Requirement
 from nomad_testkit.files.disk_space import free_bytes, nearest_existing
 from nomad_testkit.runs.run import state_path
@@ -37,6 +36,8 @@ def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
     if not programs.missing_machine():
         where = f"{platform.system()} {platform.machine()}, Python {platform.python_version()}, root"
         needs.insert(0, Requirement.met("machine", where))
+    if not handle.preflight():
+        needs.append(Requirement.met(handle.KEPT_AWAY, "only root, the user behind sudo and nomad_users reach them"))
     optional = [_on_demand("haproxy", "load balancers")]
     optional += [_on_demand(name, "container images") for name in store.PROGRAMS]
     return [*dict.fromkeys(needs), *optional, *_limits(), *_prepared(settings, progress)]
@@ -57,7 +58,6 @@ def _limits() -> list[Requirement]:
     return [
         *(hosts_that_fit(what, limit) for what, limit in limits.items()),
         isolation(Cache().root),
-        caller_filter(),
         *(free_space(path, capacity.IMAGES_FREE) for path in (Cache().root, state_path(), Path(tempfile.gettempdir()))),
     ]
 
@@ -80,23 +80,8 @@ def isolation(folder: Path) -> Requirement:
     lacking = missing_isolation(nearest_existing(folder))
     if not lacking:
         return Requirement.met(what, "root on a host is nobody on this machine")
-    where = f"{lacking}, so root on a host is root on this machine, with fewer capabilities"
-    remedy = (
-        "use Linux 6.3 or newer with user namespaces, and a cache folder (NOMAD_TESTKIT_CACHE) on ext4, XFS or Btrfs"
-    )
-    return Requirement(what, remedy, where=where, optional=True)
-
-
-def caller_filter() -> Requirement:
-    """Say whether other users of this machine are kept away from an embedded EC2."""
-    what = "other users kept away from hosts"
-    if os.geteuid() != 0:
-        return Requirement(what, "run as root", LATER, "only root can check this", optional=True)
-    if not (lacking := missing_filter()):
-        allowed = "only root, the user behind sudo and those of --nomad-users reach them"
-        return Requirement.met(what, allowed)
-    where = f"{lacking}, so every user of this machine reaches them"
-    return Requirement(what, "use Linux 5.12 and nftables 0.9.9, or newer ones", where=where, optional=True)
+    where = f"{lacking}, so root on a host is root on this machine, and can take it over"
+    return Requirement(what, TRUST_REMEDY, where=where, optional=True)
 
 
 def free_space(path: Path, least: int) -> Requirement:

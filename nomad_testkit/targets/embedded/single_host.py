@@ -29,14 +29,14 @@ class SingleHost:
 
 @contextmanager
 def single_host(image: LocalImage, *, region: str) -> Iterator[SingleHost]:
-    """Boot one host from an image; it ends with the block, and with this process, however that ends.
+    """Boot one host from a bundled image; it ends with the block, and with this process, however that ends.
 
     Raise Ec2Error if the cloud does not start, BrokenError with the reason if the host ends, and HostError or
     WaitTimeout if it does not come up.
     """
     name = "single-host"
     # As a placeholder, an image of any architecture fits the default instance type.
-    with EmbeddedEc2.start(region=region, images=[replace(image, placeholder=True)]) as cloud:
+    with EmbeddedEc2.start(region=region, images=[replace(image, placeholder=True, bundled=True)]) as cloud:
         require_reachable(cloud)
         ec2 = cloud.client("ec2")
         key_path = cloud.state_dir / "id_ed25519"  # goes with the cloud

@@ -16,11 +16,18 @@ from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2 import handle as ec2_handle
 from nomad_testkit.ec2.aws_proxy import aws_proxy
 from nomad_testkit.ec2.handle import EmbeddedEc2
-from nomad_testkit.ec2.machines.isolation import missing_isolation
-from nomad_testkit.ec2.machines.layers import LocalImage
+from nomad_testkit.ec2.machines.isolation import missing_isolation, untrusted
 from nomad_testkit.ec2.stand_in import BOOTS
-from nomad_testkit.ec2.vpc.callers import missing_filter
-from nomad_testkit.errors import MISSING, DeployError, Ec2Error, PreflightError, Requirement, TestkitError, full_message
+from nomad_testkit.errors import (
+    MISSING,
+    DeployError,
+    Ec2Error,
+    PreflightError,
+    Requirement,
+    TestkitError,
+    UsageError,
+    full_message,
+)
 from nomad_testkit.files.disk_space import nearest_existing
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.settings import EC2_OPTIONS, Settings
@@ -42,16 +49,6 @@ SCHEDULER = r"\S*nomad[^/ ]* agent |\S+ (logmon|executor|docker_logger) "
 """The command line of a Nomad agent, or of the helpers that a binary of any name starts before a task."""
 
 
-def unprotected(images: Sequence[LocalImage]) -> list[str]:
-    """Say what the kernel of this machine cannot protect it from."""
-    layers = [layer for image in images for layer in image.layers]
-    lacking = {
-        "root on its hosts is root on this machine": missing_isolation(*layers),
-        "any user of this machine reaches its hosts": missing_filter(),
-    }
-    return [f"{risk}: {why}" for risk, why in lacking.items() if why]
-
-
 class EmbeddedTarget(OnEc2):
     """One embedded cloud, with an image of its own that has Consul and Nomad on it."""
 
@@ -70,9 +67,12 @@ class EmbeddedTarget(OnEc2):
         own_image: str,
         ami: str | None = None,
         own_layers: Sequence[Path] = (),
+        boots_any_image: bool = True,
         progress: Progress = log.info,
     ) -> None:
         self.ec2 = ec2
+        self.boots_any_image = boots_any_image
+        """False if the cloud is known to refuse all but its own images."""
         self.own_image, self._ami = own_image, ami
         self.default_amis = {own_image}
         """Those of its AMIs whose agents have the versions of the settings."""
@@ -87,7 +87,8 @@ class EmbeddedTarget(OnEc2):
     def open(cls, settings: Settings, *, progress: Progress) -> Iterator[EmbeddedTarget]:
         """Start a cloud; leaving the context ends it, unless it was kept.
 
-        Raise PreflightError with everything that this machine lacks, and the errors of building an image.
+        Raise PreflightError with everything that this machine lacks, UsageError for an AMI that may not boot here, and
+        the errors of building an image.
         """
         from nomad_testkit.downloads.agents import get_agents
         from nomad_testkit.downloads.agents.mirror import RELEASES, release_mirror
@@ -113,8 +114,13 @@ class EmbeddedTarget(OnEc2):
         progress("starting the embedded EC2")
         stored = imported.imported_images()
         images = [own, below, *(image.local() for image in stored)]
-        for risk in unprotected(images):
-            progress(risk)
+        if why := missing_isolation(*(layer for image in images for layer in image.layers)):
+            progress(f"root on its hosts is root on this machine: {why}")
+        boots_any_image = settings.trust_images or not why
+        named = {settings.ami, settings.from_ami, *settings.amis.values(), *settings.from_amis.values()}
+        for image in images:  # the cloud would refuse it too, but only after other hosts have booted
+            if image.image_id in named and not (image.bundled or boots_any_image):
+                raise UsageError(untrusted(image.image_id))
         with diagnosis.cgroups_blamed():
             ec2 = EmbeddedEc2.start(
                 region=settings.region,
@@ -129,6 +135,7 @@ class EmbeddedTarget(OnEc2):
             own_image=own.image_id,
             ami=settings.ami,
             own_layers=own.layers,
+            boots_any_image=boots_any_image,
             progress=progress,
         )
         try:

@@ -6,6 +6,8 @@ import pytest
 
 from nomad_testkit import programs
 from nomad_testkit.errors import FOUND, MISSING
+from nomad_testkit.onboarding.project_needs import project_needs
+from nomad_testkit.settings.ini_files import IniFiles
 from nomad_testkit.targets.base import Capacity
 from nomad_testkit.targets.embedded import requirements
 
@@ -14,7 +16,7 @@ from nomad_testkit.targets.embedded import requirements
     ("user", "lacking", "state", "where"),
     [
         (0, "", "found", "root on a host is nobody on this machine"),
-        (0, "a tmpfs cannot", "missing", "a tmpfs cannot, so root on a host is root on this machine, with fewer"),
+        (0, "a tmpfs cannot", "missing", "a tmpfs cannot, so root on a host is root on this machine, and can"),
         (1000, "", "later", "only root can check this"),
     ],
 )
@@ -61,3 +63,19 @@ def test_a_program_that_path_lacks_is_missing_as_for_up(tmp_path: Path, monkeypa
     monkeypatch.setenv("PATH", str(tmp_path))
     found = programs.requirement("nft")
     assert (found.state, found.remedy, found.package) == (MISSING, f"add {path.parent} to PATH", "")
+
+
+@pytest.mark.parametrize(
+    ("lines", "is_required"),
+    [("", False), ("nomad_ami = ami-0123456789abcdef0", True), ("nomad_template = .", True)],
+)
+def test_own_images_need_a_consent_without_own_user_ids(
+    lines: str, is_required: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(requirements, "missing_isolation", lambda *folders: "a tmpfs cannot")
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    (tmp_path / "pytest.ini").write_text(f"[pytest]\n{lines}\n")
+    ini = IniFiles.find(tmp_path)
+    for environ, expected in (({}, is_required), ({"NOMAD_TESTKIT_TRUST_IMAGES": "true"}, False)):
+        needs = project_needs(ini.settings({}, environ), ini, print)
+        assert any("nomad_trust_images" in need.remedy and not need.optional for need in needs) == expected

@@ -15,11 +15,10 @@ from nomad_testkit import Example
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.control import FIRST_OPERATIONS
 from nomad_testkit.ec2.handle import EmbeddedEc2
-from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import DeployError, PreflightError
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
-from nomad_testkit.targets.embedded import capacity, image_builder, imported, target
+from nomad_testkit.targets.embedded import capacity, image_builder, imported
 from nomad_testkit.targets.embedded.target import EmbeddedTarget, preflight
 
 
@@ -149,15 +148,6 @@ def test_those_of_hosts_count_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     assert capacity.inotify_in_use() == 2
     monkeypatch.setattr(capacity, "is_of_a_host", lambda owner: False)
     assert capacity.inotify_in_use() == 0
-
-
-def test_what_the_kernel_cannot_protect_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(target, "missing_isolation", lambda *layers: f"{len(layers)} layers cannot be mapped")
-    monkeypatch.setattr(target, "missing_filter", lambda: "no table can have an owner")
-    assert target.unprotected([LocalImage("ami-1", "small", (tmp_path, tmp_path))]) == [
-        "root on its hosts is root on this machine: 2 layers cannot be mapped",
-        "any user of this machine reaches its hosts: no table can have an owner",
-    ]
 
 
 def test_programs_are_kept_from_aws_with_a_cloud_of_the_first_release_too(tmp_path: Path) -> None:
