@@ -52,7 +52,7 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.sweep.other_regions import copy_clients, destroy_copies, note_regions
 from nomad_testkit.sweep.packer_leftovers import ami_name, untagged
-from nomad_testkit.targets import remedy_for_ami, without_stored_ami
+from nomad_testkit.targets import remedy_for_ami, require_trusted_builds, without_stored_ami
 from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, aws_errors_as, describe_error, is_not_found, unless_missing
 from nomad_testkit.targets.aws.patience import patiently
@@ -106,6 +106,7 @@ def built(
     several builds or missing consent, PackerError with Packer's output if it rejects the template (before anything is
     created) or the build fails, and TeardownError if something is left.
     """
+    require_trusted_builds(target)
     path = template or default_template()
     is_bundled = path.resolve() == default_template().resolve()
     given = Template(path, variables or {}, only or "", var_files)

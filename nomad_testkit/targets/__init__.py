@@ -85,6 +85,15 @@ def remedy_for_ami(target: Target, image_id: str) -> str:
     return f"; {target.remedy_for(image_id)}" if isinstance(target, EmbeddedTarget) else ""
 
 
+def require_trusted_builds(target: Target) -> None:
+    """Raise UsageError if the provisioners of a build could take over this machine, and its user has not consented."""
+    from nomad_testkit.ec2.machines.isolation import untrusted
+    from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+    if isinstance(target, EmbeddedTarget) and not target.boots_any_image:
+        raise UsageError(untrusted("a build"))
+
+
 def prepare_image(target: Target, example: Example) -> None:
     """Let a target build its own image for an example, if it has one. Raise as `Target.image`."""
     if target.own_image:
