@@ -116,12 +116,15 @@ jobs:
         if: always()
         run: exec sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" nomad-testkit sweep --wait 4m
       # A red night too, for its history and its AMI: it does not change the last good one.
+      # Every pull request can read this archive. So it follows the sweep, which deletes AMIs that may have a secret.
       - name: Pack this night
         id: pack
         if: >-
           !cancelled() && github.event_name != 'push'
           && steps.unpack.outcome == 'success' && steps.sweep.outcome == 'success'
-        run: sudo tar --create --zstd --numeric-owner --xattrs -f nomad-testkit.tar.zst -C "$KEPT" .
+        run: >-
+          sudo tar --create --zstd --numeric-owner --xattrs --exclude-tag-all=has-baked-secret
+          -f nomad-testkit.tar.zst -C "$KEPT" .
       - uses: actions/cache/save@v5
         if: always() && steps.pack.outcome == 'success'
         with:

@@ -71,11 +71,12 @@ nomad-embedded:
     - nomad-testkit doctor --fix
     # GitLab signals every process of a cancelled job.
     - nomad-testkit nightly
+  # Every branch can read the archive. So it follows the sweep, which deletes AMIs that may have a secret.
   after_script:
     - PATH="$PWD/.venv/bin:$PATH" nomad-testkit sweep --wait 4m
     - |
       if [ -e nomad-testkit.unpacked ] && [ "$CI_PIPELINE_SOURCE" != push ] && [ "$CI_JOB_STATUS" != canceled ]; then
-        tar --create --zstd --numeric-owner --xattrs -f nomad-testkit.new -C "$KEPT" .
+        tar --create --zstd --numeric-owner --xattrs --exclude-tag-all=has-baked-secret -f nomad-testkit.new -C "$KEPT" .
         mv nomad-testkit.new nomad-testkit.tar.zst
       fi
   artifacts:

@@ -25,7 +25,7 @@ _DISKS = "$({ echo /; df --local --output=target -x tmpfs -x devtmpfs -x squashf
 _CONTROL = "/etc/passwd"
 """Every search must find this file, which proves that it has run."""
 
-_STATE = {
+STATE = {
     "*/node-id": "a node id",
     "*/client/client-id": "a node id",
     "*/client/secret-id": "a client's secret id",
@@ -43,12 +43,13 @@ _STATE = {
     "*/acl-tokens.json": "a token",
 }
 """What the agents write to their data directories. The whole disk is searched: user data may choose the directory."""
+NO_SECRETS = ("a node id", "the members of a cluster")
 
 _SECRETS = formats(IMAGE)
-_SEARCHED = ("/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/var/lib/cloud", "/var/log", "/var/tmp")  # noqa: S108
+SEARCHED = ("/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr/local", "/var/lib/cloud", "/var/log", "/var/tmp")  # noqa: S108
 LIBRARIES = ("site-packages", "dist-packages", "node_modules", "gems", "awscli", "testdata", "*_test.go")
 """Other people's code, whose tests and manuals have keys."""
-_HARMLESS = ("/etc/ssh/ssh_host_*_key", "*/ssl-cert-snakeoil.key", "*/go/src/crypto/*")
+HARMLESS = ("/etc/ssh/ssh_host_*_key", "*/ssl-cert-snakeoil.key", "*/go/src/crypto/*")
 """Host keys have their own test. Nothing trusts the key of Debian's package ssl-cert, or those in Go's source."""
 
 _SETTINGS = {
@@ -62,14 +63,14 @@ _PACKER = re.compile(r"packer_[\w-]+")
 
 def agent_state(host: Host, launched: float) -> list[Defect]:
     """List the node ids, Raft state and keyrings that came with the image. Raise HostError."""
-    patterns = " -o ".join(f"-path {shlex.quote(pattern)}" for pattern in _STATE)
+    patterns = " -o ".join(f"-path {shlex.quote(pattern)}" for pattern in STATE)
     files = from_image(host, launched, _find(host, _DISKS, f"\\( {patterns} \\)"), born=True)
-    found = [(path, next(what for at, what in _STATE.items() if fnmatch(path, at))) for path in files]
+    found = [(path, next(what for at, what in STATE.items() if fnmatch(path, at))) for path in files]
     units = [agent.unit for agent in host.agents.values() if agent.unit]
     option = f'systemctl cat "$file" | grep -qE -e {shlex.quote(f"-node-id[= ]{UUID}")}'
     found += [(unit, "a node id") for unit in _filter(host, units, option)]
     found += _in_settings(host, launched, "a node id")
-    return [Defect("ami-agent-state", f"{path} has {what}", path) for path, what in found]
+    return [Defect("ami-agent-state", f"{path} has {what}", path, what not in NO_SECRETS) for path, what in found]
 
 
 def secrets(host: Host, launched: float) -> list[Defect]:
@@ -81,13 +82,13 @@ def secrets(host: Host, launched: float) -> list[Defect]:
     skipped = " -o ".join(f"-name {shlex.quote(name)}" for name in LIBRARIES)
     grep = f"env LC_ALL=C grep -IlE {shlex.quote('|'.join(_SECRETS.values()))}"
     search = f"\\( {skipped} \\) -prune -o -type f -size -4096k -exec {grep} {{}} +"
-    files = from_image(host, launched, _find(host, shlex.join([*_SEARCHED, *own]), search, prints=True))
-    files = [path for path in files if not any(fnmatch(path, harmless) for harmless in _HARMLESS)]
+    files = from_image(host, launched, _find(host, shlex.join([*SEARCHED, *own]), search, prints=True))
+    files = [path for path in files if not any(fnmatch(path, harmless) for harmless in HARMLESS)]
     found = _in_settings(host, launched, "a token")
     for what, pattern in _SECRETS.items():
         test = f'grep -ohE {shlex.quote(pattern)} "$file" | grep -qvE {shlex.quote(SAMPLES[IMAGE])}'
         found += [(path, what) for path in _filter(host, files, test)]
-    return [Defect("ami-secret", f"{path} has {what}", path) for path, what in sorted(set(found))]
+    return [Defect("ami-secret", f"{path} has {what}", path, is_secret=True) for path, what in sorted(set(found))]
 
 
 def authorized_keys(host: Host) -> list[Defect]:
@@ -145,9 +146,10 @@ def _filter(host: Host, paths: Sequence[str], test: str) -> list[str]:
 
 def _in_settings(host: Host, launched: float, what: str) -> list[tuple[str, str]]:
     files = from_image(host, launched, [path for agent in host.agents.values() for path in config_files(host, agent)])
+    return [(path, what) for path, text in read_files(host.ssh, files).items() if has_setting(text, what)]
+
+
+def has_setting(text: str, what: str) -> bool:
+    """Return whether an agent's configuration has ``a node id`` or ``a token``."""
     name, form = _SETTINGS[what]
-    return [
-        (path, what)
-        for path, text in read_files(host.ssh, files).items()
-        if any(re.search(name, key) and re.fullmatch(form, value) for key, value in values_in(text))
-    ]
+    return any(re.search(name, key) and re.fullmatch(form, value) for key, value in values_in(text))

@@ -55,6 +55,8 @@ class Defect:
     found: str
     subject: str = ""
     """The file, unit or key, for a rule that can have several findings. A waiver names it after ``on``."""
+    is_secret: bool = False
+    """Whether the subject is a file that no reader of CI's cache may get."""
 
     def finding(self) -> Finding:
         """Return it as the audit's finding, with the subject in place of a host.

@@ -10,6 +10,8 @@ from nomad_testkit.errors import ImageError
 
 _CONTENTS = "contents"
 """A file beside an image's root, with the number of its files and their bytes."""
+WITHHELD = "withheld"
+"""A file that says why only the record of an image is kept."""
 
 
 def note_contents(root: Path) -> None:
@@ -17,8 +19,18 @@ def note_contents(root: Path) -> None:
     root.with_name(_CONTENTS).write_text("{} {}\n".format(*_contents(root)))
 
 
+def why_withheld(folder: Path) -> str:
+    """Return why the files of the image in a folder were deleted on purpose; empty if they were not."""
+    try:
+        return (folder / WITHHELD).read_text()
+    except FileNotFoundError:
+        return ""
+
+
 def damage_of(root: Path) -> str:
     """Describe what an image has lost; empty if it is whole, or if an earlier release has stored it."""
+    if why := why_withheld(root.parent):
+        return f"the files of {root.parent.name} were not kept, since {why}"
     try:
         files, size = map(int, root.with_name(_CONTENTS).read_text().split())
     except (OSError, ValueError):
@@ -32,6 +44,8 @@ def damage_of(root: Path) -> str:
 
 def require_whole(root: Path) -> None:
     """Raise ImageError if an image is damaged."""
+    if why_withheld(root.parent):
+        raise ImageError(f"{damage_of(root)}; `nomad-testkit ami build` builds an AMI that stays")
     if damage := damage_of(root):
         remedy = f"run `nomad-testkit ami delete {root.parent.name}`, and the next night starts without it"
         raise ImageError(f"{damage}, which is no fault of your change; {remedy}")

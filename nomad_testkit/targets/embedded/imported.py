@@ -29,7 +29,7 @@ from nomad_testkit.files.private import replace_private
 from nomad_testkit.old_names import provide_old_names
 from nomad_testkit.runs.run import Run, state_path
 from nomad_testkit.runs.tags import IMAGE
-from nomad_testkit.targets.embedded.damage import note_contents
+from nomad_testkit.targets.embedded.damage import WITHHELD, note_contents, why_withheld
 from nomad_testkit.targets.embedded.shared_files import share_files
 
 if TYPE_CHECKING:
@@ -47,6 +47,8 @@ _FACTS = "ami.json"
 _UNFINISHED = ".import-"
 _DELETED = "deleted"
 """A file that marks a deleted image whose files a host may still need."""
+INSPECTED = "inspected"
+"""A file with the rules about secrets that an image was checked by. Releases up to 0.10 wrote none."""
 _FIRST_FACTS = "image.json"
 """The same file as release 0.2 wrote it. That release fails on any field that it does not know, so it gets none."""
 
@@ -128,6 +130,11 @@ def store_name() -> str:
 
 def imported_images() -> list[ImportedImage]:
     """List the stored images, sorted by id; warn of those that cannot be read, and leave them out."""
+    return [image for image in recorded_images() if not why_withheld(image.folder)]
+
+
+def recorded_images() -> list[ImportedImage]:
+    """List them together with those of which only the record is left."""
     images = []
     folders = sorted(images_path().glob("ami-*")) if exists(images_path()) else []  # glob hides a denied access
     for folder in folders:
@@ -176,6 +183,7 @@ def store(image: ImportedImage, folder: Path, progress: Progress) -> None:
     """
     share_files(folder / ROOT, sorted(images_path().glob(f"ami-*/{ROOT}")))
     note_contents(folder / ROOT)
+    (folder / INSPECTED).touch()
     (folder / _FACTS).write_text(json.dumps(numbered(asdict(image))))
     with FileLock(images_path(), create=False).holding("another process to name its image"):
         if not (image.run_id or image.build):  # another process may have taken the name meanwhile
@@ -225,16 +233,34 @@ def delete_image(image: ImportedImage) -> bool:
         return _purge(image.folder)
 
 
+def withhold_image(image: ImportedImage, why: str) -> None:
+    """Delete the files of a stored image as `delete_image` does, but keep its record. Raise ImageError."""
+    with errors_as(ImageError, f"{image.ami_id} cannot be deleted", OSError):
+        replace_private(image.folder / WITHHELD, why)
+        _purge(image.folder)
+
+
+def unpurged() -> list[Path]:
+    """List the folders that still have files of a deleted or unfinished image."""
+    withheld = [mark.parent for mark in images_path().glob(f"ami-*/{WITHHELD}") if _beyond_the_record(mark.parent)]
+    deleted = [mark.parent for mark in images_path().glob(f"ami-*/{_DELETED}")]
+    return sorted({*withheld, *deleted, *images_path().glob(".*")})
+
+
+def _beyond_the_record(folder: Path) -> list[Path]:
+    return [one for one in folder.glob("*") if not (one.name == WITHHELD or one.suffix == ".json")]
+
+
 def purge_deleted() -> None:
     """Remove the files of the deleted images that no embedded EC2 needs any more, and of unfinished ones."""
     if any(images_path().glob(f"{_UNFINISHED}*")):
         with suppress(ImageError), new_folder():
             pass
-    for mark in images_path().glob(f"ami-*/{_DELETED}"):
+    for folder in (one for one in unpurged() if not one.name.startswith(".")):
         try:
-            _purge(mark.parent)
+            _purge(folder)
         except (OSError, TestkitError) as error:
-            logger.warning("the files of the deleted %s stay in %s: %s", mark.parent.name, mark.parent, error)
+            logger.warning("the files of the deleted %s stay in %s: %s", folder.name, folder, error)
 
 
 def _purge(folder: Path) -> bool:
@@ -242,7 +268,8 @@ def _purge(folder: Path) -> bool:
         return False
     # If this is interrupted, the rest is in a hidden folder, which the next import or build removes.
     with new_folder() as hidden, suppress(FileNotFoundError):  # another process was faster
-        folder.rename(hidden / folder.name)
+        for path in [folder] if (folder / _DELETED).exists() else _beyond_the_record(folder):
+            path.rename(hidden / path.name)
     return True
 
 

@@ -34,6 +34,7 @@ from nomad_testkit.settings import EC2_OPTIONS, Settings
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import OnEc2, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, diagnosis, imported
+from nomad_testkit.targets.embedded.damage import why_withheld
 from nomad_testkit.targets.embedded.imported import home_of
 from nomad_testkit.targets.embedded.stand_in_image import login_of
 
@@ -222,6 +223,8 @@ class EmbeddedTarget(OnEc2):
         """Say what to do about an AMI that this cloud does not have."""
         if home_of(image_id):
             return f"an earlier release built it in an embedded EC2 of its own, which --nomad-ami {image_id} selects"
+        if why := why_withheld(imported.images_path() / image_id):
+            return f"its night did not keep it, since {why}; `nomad-testkit ami build` builds one that stays"
         if imported.imported_image(image_id):
             return "it is stored on this machine, and every embedded EC2 that this release starts from now on has it"
         return (
