@@ -205,12 +205,12 @@ class _Stored(NightlyAmis):
         imported.tag_image(ami.ami_id, tag_list(tags))
 
     def delete(self, ami: NightlyAmi) -> None:
-        if image := imported.imported_image(ami.ami_id):
+        for image in (one for one in imported.recorded_images() if one.ami_id == ami.ami_id):
             imported.delete_image(image)
             self.progress(f"deleted {ami.ami_id}")
 
     def _tags(self) -> Mapping[str, Any]:
-        return {image.ami_id: image.attributes.get("Tags", ()) for image in imported.imported_images()}
+        return {image.ami_id: image.attributes.get("Tags", ()) for image in imported.recorded_images()}
 
 
 def _delete(ec2: Any, ami: NightlyAmi, image: Mapping[str, Any]) -> None:
