@@ -15,6 +15,7 @@ from nomad_testkit.cli.down import destroy_run
 from nomad_testkit.cli.group import json_option, main, say, say_json
 from nomad_testkit.cli.options import AGE, SettingValue, repository_files, say_ignored
 from nomad_testkit.errors import TeardownError, TestkitError, UsageError, WaitTimeout, full_message
+from nomad_testkit.files.existence import exists
 from nomad_testkit.files.scratch import remove_abandoned
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import IMAGE
@@ -95,6 +96,8 @@ def sweep(
 ) -> None:
     """Destroy the clusters that were deployed on this machine and are not in use.
 
+    Also delete the stored AMIs of nights that have a baked secret or were not inspected, since CI caches them.
+
     With --older-than or --expired, search an AWS account instead, and destroy abandoned runs from any machine.
     """
     outcomes = _Outcomes(as_json, None if dry_run else wait)
@@ -115,7 +118,23 @@ def sweep(
     if outcomes.wait is not None:
         _await_release(lambda: [run for run in _deployed() if run.used], outcomes.wait)
         _sweep_machine(outcomes, tried, named, dry_run=dry_run)
+    _sweep_images(outcomes, dry_run=dry_run)
     outcomes.end("clusters", [run for run in _deployed() if run.run_id not in tried])
+
+
+def _sweep_images(outcomes: _Outcomes, *, dry_run: bool) -> None:
+    """Delete what must not get into CI's cache. The workflows pack that only if this command succeeds."""
+    from nomad_testkit.targets.embedded.imported import images_path
+
+    if not exists(images_path()):
+        return
+    from nomad_testkit.amis.withholding import sweep_images  # which is slow to import
+
+    left = sweep_images(outcomes.add, outcomes.wait or 0.0, dry_run=dry_run)
+    if left and outcomes.wait is not None:
+        outcomes.add("", f"{left}; stop that process, then sweep again", failed=True)
+    elif left:
+        say(f"{left}; --wait 10m waits for it")
 
 
 def _deployed() -> list[Run]:
