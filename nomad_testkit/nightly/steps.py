@@ -23,6 +23,7 @@ from nomad_testkit.nightly.review.mode import ReviewMode
 from nomad_testkit.nightly.revisions.baselines import find_baseline
 from nomad_testkit.nightly.revisions.build import build_candidate, has_stand_in, note_versions, row_candidate
 from nomad_testkit.nightly.revisions.keep import commit_night
+from nomad_testkit.nightly.revisions.secret_amis import withhold_secret_amis
 from nomad_testkit.nightly.rows import new_row, require_first_example, row_plan
 from nomad_testkit.nightly.session.suites import run_suites
 from nomad_testkit.nightly.validation import providers_installed_meanwhile, validated_meanwhile
@@ -51,6 +52,8 @@ def run_night(request: Request, progress: Progress, screen: Screen | None = None
             if not (night.failed_steps or night.is_final):  # it came between two steps
                 raise
         finally:
+            with night.only_warning("an AMI with a secret may be left, until `sweep` deletes it"), deferred(progress):
+                withhold_secret_amis(night)
             with night.only_warning("while the verdict was written"), deferred(progress):
                 mode.end()
                 write_outputs(night, progress)

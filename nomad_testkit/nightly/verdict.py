@@ -125,6 +125,8 @@ def why_no_rollout(example: ExampleRun) -> str:
         return ""
     if start.origin == "base" and not start.exists:
         return "the base has nothing else to start from"
+    if start.withheld and not start.exists:
+        return start.withheld
     if project.row and not start.exists:
         return "no earlier night has passed with this configuration"
     if example.request.expect_last_good and not start.exists:

@@ -118,7 +118,7 @@ def test_its_files_are_owned_by_its_user_and_in_their_modes(agent: AgentName, no
 
 @finds("ami-agent-state")
 def test_no_node_id_or_raft_state_is_baked_in(nomad_ami_host: Host, launched: float) -> None:
-    require_none(baked_in.agent_state(nomad_ami_host, launched))
+    require_none(noted(nomad_ami_host, "ami-agent-state", baked_in.agent_state(nomad_ami_host, launched)))
 
 
 @finds(PACKER_KEY, "ami-authorized-key")
@@ -128,7 +128,7 @@ def test_no_ssh_key_is_let_in_but_the_runs(nomad_ami_host: Host) -> None:
 
 @finds("ami-secret")
 def test_no_private_key_or_credential_is_left(nomad_ami_host: Host, launched: float) -> None:
-    require_none(baked_in.secrets(nomad_ami_host, launched))
+    require_none(noted(nomad_ami_host, "ami-secret", baked_in.secrets(nomad_ami_host, launched)))
 
 
 @finds("ami-host-key")
@@ -137,7 +137,8 @@ def test_host_keys_are_the_hosts_own(nomad_ami_host: Host, launched: float) -> N
     named = [path + end for path in re.findall(r"(?m)^hostkey (.+)", keys) for end in ("", ".pub")]
     assert named, "expected the host keys in the output of `sshd -T`, found none"
     old = baked_in.from_image(nomad_ami_host, launched, named)
-    require_none(Defect("ami-host-key", f"every host of the image has the same: {path}", path) for path in old)
+    shared = [Defect("ami-host-key", f"every host of the image has the same: {path}", path, True) for path in old]
+    require_none(noted(nomad_ami_host, "ami-host-key", shared))
 
 
 @finds(MACHINE_ID)
@@ -210,6 +211,14 @@ def test_it_comes_back_from_a_reboot(nomad_ami_host: Host, nomad_target: Target,
         changed = "/etc/machine-id has changed; expected the same, since node ids may be derived from it"
         faults.append(("/etc/machine-id", changed))
     require_none(Defect("ami-reboot", f"after a reboot: {text}", subject) for subject, text in faults)
+
+
+def noted(host: Host, rule: str, defects: list[Defect]) -> list[Defect]:
+    """Return the findings of a rule about secrets, which also decide whether CI may cache a stored AMI."""
+    from nomad_testkit.amis.withholding import note_inspection  # every run of the suite imports this module
+
+    note_inspection(host.instance.image_id, rule, defects)
+    return defects
 
 
 def installed(host: Host, name: AgentName) -> Agent:

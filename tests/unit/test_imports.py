@@ -48,7 +48,7 @@ IMPORT_PYTEST = ("plugin", "suite")
 # What users may import, and so all that the bundled suite does, but for tests of the kit's own inside.
 PUBLIC = [*release_surface.PUBLIC, *(f"nomad_testkit.{name}" for name in nomad_testkit.__all__)]
 INSIDE = {
-    "test_ami": "amis.inspection amis.inspection.defects audit.result plugin.audit_hooks",
+    "test_ami": "amis.inspection amis.inspection.defects amis.withholding audit.result plugin.audit_hooks",
     "test_audit": "audit.result plugin.audit_hooks",
     "test_basics": "scenarios.basics audit.waivers plugin.audit_hooks",
     "test_boot": "amis.inspection.defects scenarios.boot scenarios.boot.client substitutions plugin.session",

@@ -96,6 +96,8 @@ def _hunk_search(example: ExampleRun, trials: Trials) -> HunkSearch | None:
 
 
 def _versions(project: Project, start: Revision, candidate: Revision) -> Versions | None:
+    if start.withheld:  # tonight's AMI has taken its place, and would be cleared
+        return None
     earlier, new = f"the {start.origin}", "tonight's"
     if start.origin == "base":
         earlier, new = "the base's", "the branch's"

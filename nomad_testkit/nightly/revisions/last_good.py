@@ -15,6 +15,7 @@ from nomad_testkit.files.git.command import answer
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.revisions.configurations import Configurations, parts_of
 from nomad_testkit.nightly.revisions.revision import Baseline, Revision, subject_of
+from nomad_testkit.nightly.revisions.secret_amis import without_withheld_amis
 from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.nightly.revisions.suite_record import from_text, inputs_in, suites_in
 from nomad_testkit.provision.terraform.stored import Inputs, project_top
@@ -61,7 +62,8 @@ def last_good_night(night: Night, example: ExampleRun, store: Store) -> Revision
                     commit, error, plan.example.folder, is_expected=any(ami.commit for ami in passed)
                 )
     origin: Literal["given", "last good"] = "given" if is_given else "last good"
-    return Revision(amis, folder, origin, commit, subject, baseline=_baseline(file, tagged), gaps=gaps, notes=notes)
+    start = Revision(amis, folder, origin, commit, subject, baseline=_baseline(file, tagged), gaps=gaps, notes=notes)
+    return start if is_given else without_withheld_amis(start)
 
 
 def _old_amis(first: ExampleRun, example: ExampleRun, store: Store) -> tuple[Mapping[str, str], bool]:

@@ -49,6 +49,8 @@ class Revision:
     """The AMIs that this night has built for it."""
     is_on_stand_in: bool = field(default=False, kw_only=True)
     """Whether it has built one of them on an image that is not the team's."""
+    withheld: str = field(default="", kw_only=True)
+    """Why it is a last good night without some of its AMIs, whose absence is no loss; empty if it has all."""
     baseline: Baseline = field(default_factory=Baseline)
     gaps: Sequence[Result] = ()
     """A failure for each part that should exist, and cannot be had."""
