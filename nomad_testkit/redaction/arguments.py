@@ -23,7 +23,8 @@ _OPTION = re.compile(
     """
 )
 _QUOTED = re.compile(r"""(?P<quote>\\*["']|&quot;|&#34;)(?P<item>(?:\\.|[^\n]){0,500}?)(?P=quote)""")
-_LINE = re.compile(r"(?P<item>[^\s\"'#][^\n]{0,500}?)(?=[ \t]+[#\\]|[ \t]*(?:\r?\n|\\+n|\Z))")
+_LINE = re.compile(r"(?!\w+:\s)(?P<item>[^\s\"'#][^\n]{0,500}?)(?=[ \t]+[#\\]|[ \t]*(?:\r?\n|\\+n|\Z))")
+"""An item of YAML, unless it is a mapping."""
 _WORD = re.compile(r"(?P<item>[^\s\"'\\]+)")
 _BEFORE_COMMA = re.compile(r"(?P<item>[^\s\"',\[\]]+)(?=[ \t]*[,\]])")
 _NUMBER = re.compile(r"(?P<item>\d+)(?=\s*[,\]])")

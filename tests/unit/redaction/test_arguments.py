@@ -45,6 +45,7 @@ LOOKALIKES = [
     "pass --token, or set the variable",
     "args:\n  - --token\n  - $(TOKEN)\n  - --password\n  - --verbose\n",
     "args:\n  - --encrypt\nimage: web\n",
+    "aliases:\n    - --password\n  - name: verbose\n",
     "usage: serve [--token] [--password, --user]",
 ]
 
