@@ -39,7 +39,7 @@ def target(said: list[str]) -> Iterator[EmbeddedTarget]:
 
 def run(target: EmbeddedTarget, ami: str) -> str:
     started = target.client("ec2").run_instances(ImageId=ami, InstanceType="t3.micro", MinCount=1, MaxCount=1)
-    return started["Instances"][0]["InstanceId"]
+    return str(started["Instances"][0]["InstanceId"])
 
 
 def test_the_bundled_ami_boots_and_an_image_of_its_host_does_not(
@@ -81,10 +81,11 @@ def test_a_build_is_refused_before_packer_runs(target: EmbeddedTarget) -> None:
         pass
 
 
-@pytest.mark.parametrize("setting", ["ami", "from_ami"])
+@pytest.mark.parametrize("setting", ["nomad_ami", "nomad_from_ami"])
 def test_a_named_ami_is_refused_before_the_cloud_starts(setting: str, debian: LocalImage) -> None:
     refused = pytest.raises(UsageError, match=f"^{debian.image_id} is refused: .*{CONSENT}")
-    with refused, EmbeddedTarget.open(Settings(**{setting: debian.image_id}), progress=print):
+    settings = Settings.load(options={setting: debian.image_id})
+    with refused, EmbeddedTarget.open(settings, progress=print):
         pass
 
 

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -44,7 +45,7 @@ def _state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def stored(files: Mapping[str, str], tags: Mapping[str, str], **facts: object) -> imported.ImportedImage:
+def stored(files: Mapping[str, str], tags: Mapping[str, str], **facts: Any) -> imported.ImportedImage:
     ami = imported.new_ami_id()
     image = replace(imported.ImportedImage(ami, ami, run_id="nt-1", attributes={"Tags": tag_list(tags)}), **facts)
     with imported.new_folder() as folder:
