@@ -2,7 +2,6 @@
 
 It hides the secrets that this process knows (`remember`), even if a tool has shortened them, and text that looks like a
 secret: private keys, AWS keys, well-known kinds of tokens, passwords in URLs, and values with the name of a secret.
-It also gives the files of a night's snapshot the user's own paths, which acceptances may hold.
 """
 
 from __future__ import annotations

@@ -259,7 +259,7 @@ class Settings:
         "networks allowed to reach SSH and the agents' APIs on AWS; overrides this machine's public address",
     )
     aws_allow_anywhere: bool = setting_field(
-        False, read.switch, None, "allow any network in nomad_aws_source_cidr, even 0.0.0.0/0"
+        False, read.switch, None, "allow wide networks in nomad_aws_source_cidr, and rules that a run cannot narrow"
     )
     aws_budget: float | None = setting_field(
         None, read.dollars, "USD", "refuse an AWS deployment whose estimated cost over nomad_aws_max_time is higher"
