@@ -78,8 +78,8 @@ def written_in(text: str) -> set[str]:
     >>> sorted(written_in('date > out/built; date > /etc/a\\nLIST = Path("../hosts.txt")\\nLIST.write_text("")'))
     ['built', 'hosts.txt']
     """
-    constants = dict(_CONSTANT.findall(text))
-    targets = [found["target"] for pattern in _WRITES for found in re.finditer(pattern, text)]
+    constants: dict[str, str] = dict(_CONSTANT.findall(text))
+    targets = [str(found["target"]) for pattern in _WRITES for found in re.finditer(pattern, text)]
     paths = [constants.get(target.strip("${}"), target) for target in targets]
     return {path.rpartition("/")[2] for path in paths if not path.startswith("/")}
 

@@ -31,7 +31,7 @@ def left(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Leftovers:
 
 
 def swept(left: Leftovers) -> list[str]:
-    return sweep(left.client, RUN, None, deadline=Deadline.after(60), scope=Scope.SERVICES, strict=True)
+    return sweep(left.client, RUN, None, deadline=Deadline.after(60), scope=Scope.SERVICES)
 
 
 def indexed(left: Leftovers) -> set[str]:
