@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """A repository that has only jobs: `init`, and then reviews without any edit of what it has written."""
 
 import json

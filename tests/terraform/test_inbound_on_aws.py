@@ -1,5 +1,4 @@
 """A real OpenTofu applies narrowed inbound rules in an account (moto), and what cannot be narrowed is refused."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 import logging
 import re

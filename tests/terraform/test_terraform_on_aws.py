@@ -1,5 +1,4 @@
 """The plans of a real OpenTofu, judged against an account (moto) that already holds production."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 import json
 import logging

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """The script that holds a Nomad client, on real processes and sockets in namespaces of their own."""
 
 import subprocess

@@ -1,5 +1,4 @@
 """How rules are registered and applied, and what they read. tests/support/detectors has the cases of each rule."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 from types import SimpleNamespace
 from unittest.mock import Mock

@@ -1,4 +1,3 @@
-# mypy: disable-error-code="arg-type, comparison-overlap"
 """What an audit cannot observe is not checked: it neither passes nor fails. tests/audit observes real hosts."""
 
 from importlib import import_module

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """A finding is compared by its values, and a warning that comes with a new agent or group stays a warning."""
 
 import json

@@ -1,4 +1,3 @@
-# mypy: disable-error-code="attr-defined"
 """What a record keeps of a host's output, and what it calls unseen. tests/nightly looks at real hosts."""
 
 from contextlib import nullcontext

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """A group is compared with the one that has its Terraform address, whatever the two are called."""
 
 import json

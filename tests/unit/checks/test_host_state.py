@@ -1,4 +1,3 @@
-# mypy: disable-error-code="arg-type"
 """What the checks read from a host before they judge, and how they explain what they have read."""
 
 from typing import Any

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """A night with several examples: one build, a history for each, and one verdict."""
 
 import json

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """`init` uses what a repository has: files of values, lower roots and further examples."""
 
 from pathlib import Path

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """`init` in a repository that has jobs, and no hosts on AWS. Jobs in JSON need no parser; tests/reviews has HCL."""
 
 import json

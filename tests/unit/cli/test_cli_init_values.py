@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """The values that `init` writes for required variables, what it asks for, and what it lists for jobs."""
 
 import json

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """Projects have their own nights, and take over those that release 0.10 has stored under a directory's name."""
 
 import shutil

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """Reviews in a real repository, with made-up builds and sessions that behave as the files of their directory say."""
 
 import json

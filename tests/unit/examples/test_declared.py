@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """An example.toml that declares only clients."""
 
 import subprocess

@@ -1,5 +1,4 @@
 """Expressions have the values that Terraform, Packer and Nomad give them, or else none."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 import pytest
 

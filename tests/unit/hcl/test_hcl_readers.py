@@ -1,5 +1,4 @@
 """Terraform, Packer, jobs and `init` read the same text in the same way."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 import json
 

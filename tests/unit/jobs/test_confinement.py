@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """Which jobs are known to leave their host as it is."""
 
 import pytest

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """The cluster that some jobs ask for, and what a declared one is missing for a job."""
 
 import tomllib

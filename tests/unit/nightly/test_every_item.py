@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """For any results, each item is on the last screen or in one of its counts, and `accept` takes nothing else."""
 
 import json

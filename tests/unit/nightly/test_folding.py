@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """One cause is one entry of the last screen, and each id in it still accepts its own failure."""
 
 import json

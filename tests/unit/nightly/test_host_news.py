@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """Whether a plan or a comparison gives hosts anything new."""
 
 import json

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """What the terminal and the log get while a real session of pytest runs."""
 
 from pathlib import Path

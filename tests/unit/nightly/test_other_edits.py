@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """A review names each edited file that no other line accounts for."""
 
 import subprocess

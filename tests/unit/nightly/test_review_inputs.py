@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """Which parts of a project a changed file belongs to."""
 
 import os

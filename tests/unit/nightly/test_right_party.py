@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """What this machine or nomad_testkit has caused is not held against the team."""
 
 from pathlib import Path

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """The validation runs during the build, and whichever fails first ends the other."""
 
 import threading

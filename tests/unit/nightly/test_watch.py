@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """What counts as a change of the checkout during a night, and which inputs outside git a project has."""
 
 import json

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """The checks after an operation start once Nomad has noticed the clients whose hosts are gone."""
 
 from types import SimpleNamespace

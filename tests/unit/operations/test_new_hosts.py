@@ -1,4 +1,3 @@
-# mypy: disable-error-code="attr-defined"
 """What hosts get when they are added or restored, and what is refused before. tests/operations has real ones."""
 
 from typing import Any

@@ -1,4 +1,3 @@
-# mypy: disable-error-code="arg-type, attr-defined"
 """The steps that move hosts: what each refuses, changes, and plans to undo. tests/rollout takes real ones."""
 
 from collections.abc import Iterator

@@ -1,4 +1,3 @@
-# mypy: disable-error-code="attr-defined"
 """Which instances get requests, and from where. tests/rollout sends real ones."""
 
 import errno

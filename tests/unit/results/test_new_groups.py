@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """A review does not blame a new group of hosts for a failure that the base has on all groups of its role."""
 
 from dataclasses import asdict, replace

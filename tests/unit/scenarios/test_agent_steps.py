@@ -1,4 +1,3 @@
-# mypy: disable-error-code="attr-defined, union-attr"
 """The commands with which agents are restarted, reloaded and watched, and how their results are judged."""
 
 from contextlib import nullcontext

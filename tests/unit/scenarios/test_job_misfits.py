@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """A job that fits no declared client, or whose image its registry does not have."""
 
 import subprocess

@@ -1,4 +1,3 @@
-# mypy: disable-error-code="arg-type, attr-defined"
 """What a test writes into a cluster for a project's jobs, and removes again."""
 
 from contextlib import ExitStack, nullcontext

@@ -1,4 +1,3 @@
-# mypy: disable-error-code="attr-defined, union-attr"
 """How several jobs are proved together, and which get no proof."""
 
 from dataclasses import replace

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """Which jobs of a declared cluster a review runs, in which rounds, and what it requires of them."""
 
 from contextlib import nullcontext

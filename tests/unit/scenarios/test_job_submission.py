@@ -1,4 +1,3 @@
-# mypy: disable-error-code="arg-type, attr-defined, union-attr"
 """How a project's job is fitted to the test's cluster, submitted, and started."""
 
 import json

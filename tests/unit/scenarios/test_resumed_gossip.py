@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """A restarted Nomad server that knows no peer is only introduced by one that would soon do that by itself."""
 
 from types import SimpleNamespace

@@ -1,4 +1,3 @@
-# mypy: disable-error-code="arg-type, attr-defined, comparison-overlap"
 """Which steps a change of the configuration takes, and which hosts it launches. tests/terraform takes real ones."""
 
 from contextlib import nullcontext

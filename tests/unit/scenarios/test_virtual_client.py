@@ -1,4 +1,3 @@
-# mypy: disable-error-code="attr-defined"
 """How a virtual machine is launched, judged and explained. tests/boot has real ones."""
 
 from contextlib import nullcontext

@@ -1,5 +1,4 @@
 """What a run has only adopted loses the run's tags, since a later sweep would delete it."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 import json
 from unittest.mock import Mock

@@ -1,5 +1,4 @@
 """The tags that a plan's hosts would join, however its user data spells them."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 import base64
 import gzip

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """Which copies may have the provider that an earlier `init` has installed."""
 
 import json

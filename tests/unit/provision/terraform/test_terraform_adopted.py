@@ -1,5 +1,4 @@
 """Which resources of a state a run has only adopted, by the lists from before its apply."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 import json
 import re

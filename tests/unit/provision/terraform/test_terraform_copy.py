@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """What may be left out of a copy, which constraints conflict, and which states a run may read."""
 
 import pytest

@@ -1,5 +1,4 @@
 """The groups in a state, and the roles that their hosts turn out to have."""
-# mypy: allow-untyped-defs, allow-untyped-calls
 
 import json
 from unittest.mock import Mock

@@ -1,4 +1,3 @@
-# mypy: allow-untyped-defs, allow-untyped-calls
 """The sizes that a copy gets where no variable of a usual name has them, and the zones that stand in."""
 
 import json
