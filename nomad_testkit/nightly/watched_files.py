@@ -27,7 +27,7 @@ def watched_files(
     Raise TestkitError and OSError.
     """
     project, plan = examples[0]
-    outputs = [path for path in own_outputs(project) if not Path.cwd().is_relative_to(path)]
+    outputs = [path for path in own_outputs(project, top) if not Path.cwd().is_relative_to(path)]
     outputs += [path for recipe in plan.recipes.values() for path in written_by(recipe)]
     below_outputs = tuple(f"{path}/" for path in outputs)
 

@@ -66,9 +66,7 @@ class Repository:
         self.index = _entries(git(top, "ls-files", "--stage", "-z"))
         self.tracked = tracked_files(top)
         links = [name for name in self.tracked if os.path.islink(f"{top}/{name}")]  # noqa: PTH114
-        self.rule, self._own = Rule(top, examples, self.index, links), own_outputs(self.project)
-        if temporary := _temporary_directory_in(top):
-            self._own.append(temporary)
+        self.rule, self._own = Rule(top, examples, self.index, links), own_outputs(self.project, top)
         self.unavailable: dict[str, str] = {}
         """The inputs that `check_out` could not write as the working tree has them, and why."""
         self._ini_files = [*self.project.ini_files, self._here / OWN_INI]  # the branch may have deleted the last
@@ -217,17 +215,14 @@ class Repository:
                 yield name.removesuffix("/")
 
 
-def own_outputs(project: Project) -> list[Path]:
+def own_outputs(project: Project, top: Path) -> list[Path]:
     """List what a run writes, also through a redirection of its output."""
     places, streams = project.places, (Path("/dev/stdout"), Path("/dev/stderr"))
-    paths = (project.settings.artifacts, places.artifacts, places.report, places.junit, *streams)
+    paths = [project.settings.artifacts, places.artifacts, places.report, places.junit, *streams]
+    temporary = Path(tempfile.gettempdir()).resolve()
+    if top in temporary.parents:  # as in CI jobs that keep everything in their workspace
+        paths.append(temporary)
     return [path.resolve() for path in (*paths, project.settings.record, state_path(), Cache().root) if path]
-
-
-def _temporary_directory_in(top: Path) -> Path | None:
-    """Return TMPDIR if it is below the top, as in CI jobs that keep everything in their workspace."""
-    folder = Path(tempfile.gettempdir()).resolve()
-    return folder if top in folder.parents else None
 
 
 def _entries(listing: str) -> dict[str, str]:

@@ -231,9 +231,14 @@ def change():
 
 
 def test_a_temporary_directory_in_the_checkout_is_no_change(top, monkeypatch):
+    save({TEST: '"tmp/"'})
     commit_all(top)
     save({"tmp/a": ""})
     monkeypatch.setattr(tempfile, "tempdir", f"{top}/tmp")
+    watch = new_watch()
+    save({"tmp/a": None})
+    assert changed(watch) == ""
+    save({"tmp/b": ""})
     assert change().parts == set()
 
 
