@@ -82,6 +82,8 @@ def lacking(line: str) -> str | None:
         return str(error)
     if get_origin(found) is Union:  # up to Python 3.13 it seemed callable, though a call failed
         return None
+    if getattr(found, "__objclass__", None) is dict:  # its methods have a signature only on newer Pythons
+        return None
     return unfit(arguments.removesuffix(")"), found) if "(" in line else None
 
 

@@ -32,6 +32,8 @@ _OF_A_DIFF = (1, "it selects the files of an AMI's diff, which has no failures")
 _IN_WORDS = "a function of `words` gives the same text"
 _OF_A_UNIT = (1, "`unit_properties` makes this query; only a broken host would have quoted it")
 _OF_A_CAUSE = (1, "it was only in a cause, whose result has values of its own")
+_OF_THE_SNAPSHOT = (1, "it ended a night before any test, which cannot be accepted")
+_FATAL = "the result was fatal, so it could not be accepted"
 RETIRED: dict[str, dict[str, tuple[int, str]]] = {}
 """By the last release that had them, how many copies of a pinned text are gone, and why no acceptance needs them."""
 RETIRED["0.7"] = {
@@ -80,6 +82,13 @@ RETIRED["0.7"] = {
     "apt containerd dhcp dnf docker dpkg rpm systemd yum": _OF_A_DIFF,
     "find {} -xdev -name __pycache__ -prune -o -printf '{}' \\( {} \\) -prune": _OF_A_DIFF,
 }
+RETIRED["0.10"] = {
+    "the inputs": (1, _FATAL),
+    "{} bytes in a path": _OF_THE_SNAPSHOT,
+    "{} levels": _OF_THE_SNAPSHOT,
+    "{} is nested too deeply for a snapshot: expected at most {}; remove it, or let git ignore it if the project does "
+    "not use it": _OF_THE_SNAPSHOT,
+}
 RETIRED["0.9"] = {
     "systemd-resolved manages {} on this host: use setup_systemd_resolved, which needs no dnsmasq": (
         (1, "install_dnsmasq now works on such a host")
@@ -113,7 +122,10 @@ RETIRED["0.8"] = {
     "environment {}": (1, "it is a heading in a host's output, which is now put together"),
     "needs a host in service: the health check passes on the hosts, but AWS is slower": (1, "it was no failure"),
 }
-RETIRED_KINDS = {"Difference(the configuration, {}, {})": "its key is passed by name; `configurations` pins its ids"}
+RETIRED_KINDS = {
+    "Difference(the configuration, {}, {})": "its key is passed by name; `configurations` pins its ids",
+    "Result(step, the inputs)": _FATAL,
+}
 """For a pinned kind, why no acceptance needs it."""
 NEW_KINDS = (HERE / "new_kinds.txt").read_text().splitlines()
 """The kinds that no archived release has."""

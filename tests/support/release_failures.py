@@ -220,16 +220,17 @@ def nights() -> Cases:
         write(Path(), **{"pytest.ini": "[pytest]\nnomad_example = infra\n", "infra/main.tf": main})
         commit_all(Path())
         made.example, made.jobs = "Terraform", {"api": "works", "worker": "works"}
-        made.night(True)
+        named = ("--name", "infra")  # without a remote, the default name would change with the first commit
+        made.night(True, *named)
         made.jobs = {"api": "not judged"}
-        yield "jobs are gone or not judged", failures(made.lost())
+        yield "jobs are gone or not judged", failures(made.lost(*named))
 
         made.jobs = {"api": "works", "worker": "works"}
         for name in ("state", ".git", "nomad-artifacts"):
             shutil.rmtree(name)
         write(Path("infra"), main=f"{main}# changed\n")
         commit_all(Path())
-        yield "the last good commit is missing", failures(made.lost())
+        yield "the last good commit is missing", failures(made.lost(*named))
 
         write(Path("infra"), main=main)
         made.night(True, "--name", "uncommitted")
