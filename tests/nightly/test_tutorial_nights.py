@@ -42,6 +42,7 @@ def _have_a_red_night_and_repair(runner: Runner, good_ami: str) -> None:
 
 def test_a_red_and_a_green_night_follow_one_of_the_last_release(runner: Runner, tmp_path: Path) -> None:
     set_up(runner)
+    commit_all(runner.repository)
     good = night(runner, is_green=True, venv=installed(LAST_RELEASE, tmp_path).programs.parent)
     assert warnings(runner) == WARNINGS
     _have_a_red_night_and_repair(runner, good["ami"])
