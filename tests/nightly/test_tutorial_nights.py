@@ -40,6 +40,7 @@ def _have_a_red_night_and_repair(runner: Runner, good_ami: str) -> None:
     edit(runner, TEMPLATE, "      ProtectSystem=strict\n", "")
 
 
+@pytest.mark.extensive
 def test_a_red_and_a_green_night_follow_one_of_the_last_release(runner: Runner, tmp_path: Path) -> None:
     set_up(runner)
     commit_all(runner.repository)

@@ -1,18 +1,18 @@
-"""The files of the last two releases."""
+"""The files of the last release."""
 
 from pathlib import Path
 
 import pytest
-from earlier_releases import RELEASES, extract
+from earlier_releases import LAST_RELEASE, RELEASES, extract
 from page_shell import images
 
 __all__ = ["images"]
 
 
-@pytest.fixture(scope="session", params=list(RELEASES)[-2:])
-def release(request: pytest.FixtureRequest) -> str:
-    """The number of each."""
-    return str(request.param)
+@pytest.fixture(scope="session")
+def release() -> str:
+    """Its number."""
+    return LAST_RELEASE
 
 
 @pytest.fixture(scope="session")

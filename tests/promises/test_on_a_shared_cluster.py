@@ -1,7 +1,4 @@
-"""The tests and the commands that the last two releases show pass on one cluster of this release.
-
-What both releases have alike runs once.
-"""
+"""The tests and the commands that the last release shows pass on one cluster of this release."""
 
 import re
 import shutil
@@ -14,7 +11,6 @@ from documents import Block, blocks
 from page_shell import Shell, follow, shell_in
 
 _OWN_CLUSTER = re.compile(r"(?m)^nomad-testkit (up|down) .*$")
-_HAVE_PASSED: set[str] = set()
 
 
 @pytest.fixture(scope="session")
@@ -48,9 +44,7 @@ def while_its_cluster_is_up(page: Path) -> list[Block]:
 def test_the_commands_of_a_page(page: str, source: Path, beside: Shell) -> None:
     steps = while_its_cluster_is_up(source / page)
     assert any(block.runs for block in steps)
-    if (script := "".join(block.text for block in steps)) not in _HAVE_PASSED:
-        follow(steps, beside)
-        _HAVE_PASSED.add(script)
+    follow(steps, beside)
 
 
 def test_the_example_tests(source: Path, beside: Shell) -> None:

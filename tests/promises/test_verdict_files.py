@@ -1,4 +1,4 @@
-"""Scripts find a verdict and its acceptances where the last two releases have put them. This boots nothing."""
+"""Scripts find a verdict and its acceptances where the last release has put them. This boots nothing."""
 
 import json
 import sys

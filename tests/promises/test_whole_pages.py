@@ -1,4 +1,4 @@
-"""Follow each page of the last two releases with this one, on the clusters that the page deploys."""
+"""Follow each page of the last release with this one, on the clusters that the page deploys."""
 
 from pathlib import Path
 
