@@ -99,12 +99,11 @@ def test_a_sweep_does_not_wait_for_a_network_that_a_foreign_host_uses(
     assert lab.state(host) == "running"
 
 
-def test_a_teardown_works_under_a_policy_without_the_index(
-    lab: Lab, left: Leftovers, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_teardown_without_the_index_deletes_what_it_finds_and_fails(lab: Lab, left: Leftovers) -> None:
     denial = {"Statement": [{"Effect": "Deny", "Action": "tag:GetResources", "Resource": "*"}]}
     user: dict[str, Any] = lab.user(policy_file().read_text(), json.dumps({"Version": "2012-10-17", **denial}))
     marked = [{"ResourceType": "key-pair", "Tags": left.tags}]
     left.ec2.import_key_pair(KeyName="web", PublicKeyMaterial=PUBLIC_KEY, TagSpecifications=marked)
-    assert sweep(lambda name: lab.client(name, **user), RUN, None, deadline=Deadline.after(60)) == ["key pair web"]
-    assert "not authorized to perform: tag:GetResources" in caplog.text
+    with pytest.raises(TeardownError, match="not authorized to perform: tag:GetResources"):
+        sweep(lambda name: lab.client(name, **user), RUN, None, deadline=Deadline.after(60))
+    assert left.ec2.describe_key_pairs()["KeyPairs"] == []
