@@ -23,6 +23,7 @@ jobs:
           - ami
           - audit
           - boot
+          - conda
           - connected
           - container
           - docker
