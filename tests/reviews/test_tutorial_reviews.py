@@ -18,7 +18,6 @@ def push_to_main(runner: Runner) -> None:
     git(runner.repository, "update-ref", "refs/remotes/origin/main", "HEAD")
 
 
-@pytest.mark.extensive
 def test_a_review_without_a_night_tests_its_base(runner: Runner) -> None:
     assert call("init", str(runner.repository)).exit_code == 0
     push_to_main(runner)
