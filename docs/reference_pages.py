@@ -376,7 +376,7 @@ def _index(made: Mapping[str, str]) -> str:
         "Reference",
         "## Generated from the code",
         "These pages show the public API, which `nomad_testkit/public_api.toml` lists. Any other name may change in "
-        "any release. They omit the members of public classes that only nomad_testkit itself uses; those keep working.",
+        "any release. So may the members of public classes that they omit.",
         links(made),
         "## Tables of rules, refusals and precedence",
         links(tables),

@@ -1,4 +1,4 @@
-"""The members of public classes that only nomad_testkit itself uses. They keep working; the reference omits them."""
+"""The members of public classes that only nomad_testkit itself uses. The reference omits them."""
 
 from __future__ import annotations
 

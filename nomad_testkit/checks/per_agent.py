@@ -58,7 +58,7 @@ def is_sized(cluster: ClusterView, role: str) -> bool:
 
 
 def agents_of(cluster: ClusterView) -> tuple[AgentName, ...]:
-    """Return the agents that a cluster has: both in a view that does not say it, as those written for release 0.1."""
+    """Return the agents that a cluster has: both, if a user's own view does not say it."""
     return getattr(cluster, "agents", AGENTS)
 
 

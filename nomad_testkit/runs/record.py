@@ -45,7 +45,7 @@ def write_record(folder: Path, facts: Mapping[str, Any]) -> None:
 
 
 def amend_record(folder: Path, facts: Mapping[str, Any]) -> None:
-    """Change some facts of a record, and keep those that only a later release knows. Raises as `read_record`."""
+    """Change some facts of a record. Raises as `read_record`."""
     write_record(folder, {**_stored(folder), **facts})
 
 

@@ -56,7 +56,3 @@ def test_the_example_tests(source: Path, beside: Shell) -> None:
     assert (status, " passed" in printed) == (0, True)
 
 
-def test_a_test_of_a_restart_policy_that_was_written_for_0_7(beside: Shell) -> None:
-    shutil.copy(Path(__file__).with_name("written_for_0_7.py"), beside.folder / "test_restarts.py")
-    status, printed = beside.run("pytest --nomad-attach desk\n")
-    assert (status, "test_restarts.py::test_it_recovers: a task has recovered: app-" in printed) == (0, True)

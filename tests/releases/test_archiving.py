@@ -1,6 +1,5 @@
 """The script that archives a release adds all or nothing, and nothing of this machine."""
 
-import json
 import subprocess
 from pathlib import Path
 from unittest.mock import Mock
@@ -16,7 +15,8 @@ VERSIONS = {"pyproject.toml": '[project]\nversion = "{}"\n', "nomad_testkit/__in
 
 
 def build(commit: str, work: Path, out: Path) -> None:
-    (out / "wording.json").write_text(json.dumps({"kinds": ["released"]}))
+    for name in ("commit", *archive_release.PROMISED):
+        (out / name).write_text("released\n")
 
 
 def set_version(version: str) -> None:
@@ -32,7 +32,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A repository at release 0.9, whose archive is built without hosts."""
     monkeypatch.chdir(tmp_path)
     set_version("0.9.0")
-    save({"releases/new_kinds.txt": "later\nreleased\n", "releases/0.8/commit": ""})
+    save({"releases/surface.txt": "", "releases/commands.txt": "", "releases/0.8/commit": ""})
     commit_all(tmp_path)
     for name, value in {"CHECKOUT": tmp_path, "ARCHIVE": tmp_path / "releases", "build": build}.items():
         monkeypatch.setattr(archive_release, name, value)
@@ -43,8 +43,8 @@ def test_the_next_version_is_set_unless_it_is_already(checkout: None, before: st
     set_version(before)
     archive_release.main("0.9", "HEAD")
     assert [Path(name).read_text() for name in VERSIONS] == [text.format(after) for text in VERSIONS.values()]
-    assert Path("releases/new_kinds.txt").read_text() == "later\n"
-    assert sorted(path.name for path in Path("releases").iterdir()) == ["0.8", "0.9", "new_kinds.txt"]
+    written = {str(file) for file in Path("releases").rglob("*") if file.is_file() and file.read_text()}
+    assert written == {"releases/0.9/commit", "releases/commands.txt", "releases/surface.txt"}
 
 
 @pytest.mark.parametrize(

@@ -1,11 +1,10 @@
-"""Archive a release in tests/releases, so that later ones stay compatible, and set the next version.
+"""Archive a release in tests/releases, so that later ones open what it stored, and set the next version.
 
 The release is installed from its commit, and its own code writes each file. This needs root, and runs two nights.
 The checkout changes only once the archive is complete, and has no secret, path of this machine or unknown host.
 """
 
 import argparse
-import json
 import re
 import shutil
 import signal
@@ -25,15 +24,8 @@ from release_leaks import hosts_in, leaks, paths_in, scrub
 from nomad_testkit.downloads.cache import Cache
 
 STATES = (release_states.nights, release_states.cluster, release_states.connections)
-_PYTHON = re.compile(r"```python\n(.*?)```", re.DOTALL)
-_COLLECT = """
-import sys, pytest
-class Lister:
-    def pytest_itemcollected(self, item):
-        print(item.nodeid)
-sys.exit(pytest.main(["--collect-only", "-qq", *sys.argv[1:]], [Lister()]))
-"""
-"""Unlike pytest's own list, this has the tests that the default settings deselect."""
+PROMISED = ("surface.txt", "commands.txt")
+"""Only those of the last release are kept, beside the archives."""
 
 
 def commit_of(number: str, revision: str) -> str:
@@ -67,36 +59,16 @@ def install(commit: str, folder: Path) -> Release:
 
 
 def write_interface(release: Release, source: Path, out: Path) -> None:
-    """Write what the release offers: its names, command lines, failures, policy and tests."""
+    """Write what the release offers: its names, command lines, failures and examples."""
 
     def helper(name: str, *paths: Path) -> str:
         return release.run("python", str(source / f"tests/support/release_{name}.py"), *map(str, paths))
 
-    (out / "surface.txt").write_text(helper("surface"), encoding="utf-8")
-    (out / "commands.txt").write_text(helper("commands", source), encoding="utf-8")
-    # From the source: the installed package also has the examples, whose tests are the user's.
-    of_source = replace(release, environment={**release.environment, "PYTHONPATH": str(source)})
-    wording = of_source.run("python", str(source / "tests/support/release_wording.py"))
-    (out / "wording.json").write_text(wording, encoding="utf-8")
+    (out / "surface.txt").write_text(helper("surface", source))
+    (out / "commands.txt").write_text(helper("commands", source))
     helper("failures", out / "failures.toml")
-    (out / "iam-policy.json").write_text(release.kit("iam-policy"))
-    (suite,) = release.programs.parent.glob("lib/*/site-packages/nomad_testkit/suite")
-    collected = release.run("python", "-c", _COLLECT, f"--rootdir={suite}", *map(str, sorted(suite.glob("test_*.py"))))
-    (out / "suite_ids.txt").write_text("".join(re.findall(r"(?m)^test_\w+\.py::.*\n", collected)))
-
-
-def write_manual(release: Release, source: Path, out: Path) -> None:
-    """Copy the examples and the pages with Python, and list the pages' programs after running each."""
     for example in source.glob("examples/*/example.toml"):
         shutil.copytree(example.parent, out / "examples" / example.parent.name)
-    (out / "docs").mkdir()
-    parts = ["# Programs of this release's pages\n\nEach block was run with the release. They are never edited.\n"]
-    for page in (source / "README.md", *sorted(source.glob("docs/*.md")), *sorted(source.glob("docs/how-to/*.md"))):
-        for number, program in enumerate(_PYTHON.findall(page.read_text(encoding="utf-8")), 1):
-            shutil.copy(page, out / "docs")
-            release.run("python", "-c", program)
-            parts.append(f"## Block {number} of {page.name}\n\n```python\n{program}```\n")
-    (out / "programs.md").write_text("\n".join(parts), encoding="utf-8")
 
 
 def stored_by(step: Callable[[Release, Path], None], release: Release, folder: Path) -> Path:
@@ -125,7 +97,6 @@ def build(commit: str, work: Path, out: Path) -> None:
     found = list(leaks(out, hosts_in(source / "nomad_testkit")))
     # These files come from the release's source, whose hosts and made-up secrets are public.
     write_interface(release, source, out)
-    write_manual(release, source, out)
     if found := [*found, *paths_in(out, places)]:
         sys.exit("\n  ".join(["nothing was archived, because:", *found]))
     (out / "commit").write_text(f"{commit}\n")
@@ -133,9 +104,8 @@ def build(commit: str, work: Path, out: Path) -> None:
 
 def edits(number: str, out: Path) -> Iterator[tuple[Path, str]]:
     """Yield the other files that change, with their new text."""
-    pinned = json.loads((out / "wording.json").read_text(encoding="utf-8"))["kinds"]
-    kinds = ARCHIVE / "new_kinds.txt"
-    yield kinds, "".join(f"{line}\n" for line in kinds.read_text().splitlines() if line not in pinned)
+    for name in PROMISED:
+        yield ARCHIVE / name, (out / name).read_text()
     released = Version(number)
     for file in (CHECKOUT / "pyproject.toml", CHECKOUT / "nomad_testkit/__init__.py"):
         text = file.read_text()
@@ -148,7 +118,7 @@ def publish(out: Path, target: Path, texts: Mapping[Path, str]) -> None:
     """Put the archive and the edits into the checkout: all of them, or none."""
     before = {file: file.read_text() for file in texts}
     with tempfile.TemporaryDirectory(prefix=".new-", dir=target.parent) as beside:
-        copy = shutil.copytree(out, Path(beside, target.name))
+        copy = shutil.copytree(out, Path(beside, target.name), ignore=shutil.ignore_patterns(*PROMISED))
         try:
             for file, text in texts.items():
                 file.write_text(text)

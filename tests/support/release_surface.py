@@ -1,49 +1,63 @@
-"""List what a release lets its users write, a line each: names with their arguments, commands, settings, fixtures.
+"""List what a release's manual lets its users write, a line each: names with their arguments, commands, settings, fixtures.
 
-`archive_release` runs it with the release, and stores what it prints as ``surface.txt``.
+`archive_release` runs it with the release and its checkout, and stores what it prints as ``surface.txt``.
 """
 
 import importlib
 import inspect
 import re
+import sys
 import tomllib
-from collections.abc import Iterator
+from annotationlib import Format, get_annotations
+from collections.abc import Iterator, Mapping
 from importlib.resources import files
-from types import ModuleType
+from pathlib import Path
 from typing import Any
 
 import click
 
 PUBLIC: dict[str, list[str]] = tomllib.loads((files("nomad_testkit") / "public_api.toml").read_text())
-_BUILT_IN = {"add_note", "args", "with_traceback"}
 
 
-def lines() -> Iterator[str]:
-    """Yield the whole surface of the installed release."""
-    for name in PUBLIC:
-        yield from _names(importlib.import_module(name))
+def lines(checkout: Path) -> Iterator[str]:
+    """Yield the documented surface of the installed release."""
+    sections = sections_in(checkout / "docs/reference")
+    for module, names in PUBLIC.items():
+        for name in sorted(names):
+            yield from _documented(module, name, sections)
     yield from commands()
     yield from plugin()
 
 
-def _names(module: ModuleType) -> Iterator[str]:
-    for name in sorted(PUBLIC[module.__name__]):
-        value = getattr(module, name)
-        yield f"{module.__name__}.{name}{arguments(value) if callable(value) else ''}"
-        if not inspect.isclass(value):
-            continue
-        fields = {field for parent in value.__mro__ for field in getattr(parent, "__annotations__", {})}
-        for member in sorted({*dir(value), *fields} - _BUILT_IN):
-            if not member.startswith("_"):
-                found = getattr(value, member, None)
-                shown = arguments(found) if inspect.isroutine(found) else ""
-                yield f"{module.__name__}.{name}.{member}{shown}"
+def sections_in(reference: Path) -> dict[str, str]:
+    """Return the text of each section of the reference, by its heading."""
+    pages = "\n".join(page.read_text() for page in sorted(reference.glob("*.md")))
+    return dict(re.findall(r"(?ms)^## (\w+)\n\n(In `.*?)(?=^##? |\Z)", pages))
+
+
+def _documented(module: str, name: str, sections: Mapping[str, str]) -> Iterator[str]:
+    value, section = getattr(importlib.import_module(module), name), sections.get(name, "")
+    yield f"{module}.{name}{arguments(value) if f'```python\n{name}(' in section else ''}"
+    if inspect.isclass(value):
+        members = {*re.findall(r"(?m)^- `(\w+)`", section), *re.findall(r"(?m)^### \w+\.(\w+)", section)}
+        for member in sorted(members & {*dir(value), *fields_of(value)}):
+            found = getattr(value, member, None)
+            yield f"{module}.{name}.{member}{arguments(found) if inspect.isroutine(found) else ''}"
+
+
+def fields_of(kind: type) -> set[str]:
+    """Return the annotated attributes of a class and its bases."""
+    return {field for parent in kind.__mro__ for field in get_annotations(parent, format=Format.STRING)}
+
+
+def signature_of(function: Any) -> inspect.Signature:
+    return inspect.signature(function, follow_wrapped=False, annotation_format=Format.STRING)
 
 
 def arguments(function: Any) -> str:
     """Return the names of a function's arguments and which have a default, as Python writes them."""
     try:
-        signature = inspect.signature(function, follow_wrapped=False)
+        signature = signature_of(function)
     except (TypeError, ValueError):
         return ""
     plain = [
@@ -74,14 +88,15 @@ def commands() -> Iterator[str]:
 
 def plugin() -> Iterator[str]:
     """Yield the settings by all their names, the fixtures and the markers."""
-    from nomad_testkit.settings import table
+    from nomad_testkit.settings import VARIABLES
+    from nomad_testkit.settings.ini_files import KEYS
 
-    for setting in (one for row in table() for one in getattr(row, "spellings", [row])):  # not before 0.6
-        yield f"setting {setting.option} {setting.key} {setting.variable}"
+    yield from (f"key {key}" for key in KEYS)
+    yield from (f"variable {variable}" for variable in VARIABLES)
     text = inspect.getsource(importlib.import_module("nomad_testkit.plugin.fixtures"))
     yield from sorted(f"fixture {name}" for name in re.findall(r"@pytest\.fixture.*\ndef (\w+)", text))
     yield from sorted(f"marker {name}" for name in importlib.import_module("nomad_testkit.plugin")._MARKERS)
 
 
 if __name__ == "__main__":
-    print(*lines(), sep="\n")
+    print(*lines(Path(sys.argv[1])), sep="\n")

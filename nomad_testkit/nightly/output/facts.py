@@ -64,7 +64,6 @@ def _of_example(example: ExampleSummary) -> dict[str, Any]:
     return {
         "ami": run.candidate.amis.get(""),
         "amis": {name or _SINGLE: ami for name, ami in run.candidate.amis.items()},
-        "from_ami": run.start.amis.get(""),
         "from_amis": {name or _SINGLE: ami for name, ami in run.start.amis.items()},
         "suites": list(run.plan.suites) if run.plan else [],
         "steps": [

@@ -44,8 +44,7 @@ CREATE TABLE IF NOT EXISTS tests (
 );
 CREATE TABLE IF NOT EXISTS formats (version INTEGER PRIMARY KEY, release TEXT NOT NULL);
 """
-"""Made in files of earlier releases too, which ignore them; a new column would break those. `formats` has a release
-that reads each version."""
+"""Added to older files too. `formats` has a release that reads each version."""
 
 
 @dataclass(frozen=True)

@@ -54,7 +54,7 @@ class Choices:
 
     @property
     def has_jump_host(self) -> bool:
-        """Whether the user has named one. It is no field, since earlier releases refuse those that they do not know."""
+        """Whether the user has named one."""
         return "aws_jump_host" in self.sources
 
 
