@@ -9,7 +9,6 @@ from nomad_testkit.audit import Finding
 from nomad_testkit.baseline.comparison import has_finding
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import EFFECT, OBSERVATION, UNIT, UNITS, Record, kind_of
-from nomad_testkit.baseline.renaming import without_log_text
 from nomad_testkit.results.acceptances import EVERY_LOSS, accepting, utc_today
 from nomad_testkit.results.result import Result
 
@@ -33,7 +32,7 @@ class Acceptance:
         return self._is_reviewed(loss) or self.accepts(loss.result())
 
     def _is_reviewed(self, loss: Difference) -> bool:
-        group = without_log_text(self.baseline).groups.get(loss.group) if self.baseline else None
+        group = self.baseline.groups.get(loss.group) if self.baseline else None
         if group is None or group.why_unseen(loss.section):
             return False
         if loss.section == OBSERVATION:
@@ -44,7 +43,7 @@ class Acceptance:
             return UNITS in group.written and {**written, **effect}.get(str(loss.old)) in (None, loss.new)
         if written.get(loss.key):
             return False  # a secret that the agent does not report
-        if loss.hosts and loss.key in (group.uneven or {}).get(loss.section, ()):
+        if loss.hosts and loss.key in group.uneven.get(loss.section, ()):
             return True
         return group.sections.get(loss.section, {}).get(loss.key) == loss.new
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -36,7 +35,7 @@ from nomad_testkit.baseline.record import (
     Value,
     kind_of,
 )
-from nomad_testkit.baseline.renaming import renamed_units, with_group_names, with_units, without_log_text
+from nomad_testkit.baseline.renaming import renamed_units, with_group_names, with_units
 from nomad_testkit.baseline.settings.echoes import without_echoes
 from nomad_testkit.baseline.settings.of_agents import AgentSettings
 from nomad_testkit.baseline.settings.of_units import compare_units, under_one_subject
@@ -44,10 +43,6 @@ from nomad_testkit.baseline.sources.agents import VERSION, respelled
 from nomad_testkit.baseline.sources.findings import finding_value, rule_of
 from nomad_testkit.baseline.views.alignment import aligned
 from nomad_testkit.baseline.views.comparison import compare_view
-from nomad_testkit.redaction import HIDDEN
-
-_UNNAMED_TIMER = re.compile(rf"({re.escape(HIDDEN)}|run-(r[0-9a-f]{8}\w*|[up]\d[\w<>-]*)\.service) on ")
-"""How releases 0.8 and 0.9 recorded the transient timer of Instance Connect, whose random name is mostly masked."""
 
 
 @dataclass(frozen=True)
@@ -79,7 +74,6 @@ def compare(old: Record, new: Record) -> Comparison:
         why = f"the baseline is of the example {old.example}, not of {new.example}"
         loss = Difference("all hosts", OBSERVATION, "the cluster", True, None, is_loss=True, detail=why)
         return Comparison([loss], [f"everything: {why}"], is_of_another_cluster=True)
-    old, new = without_log_text(old), without_log_text(new)
     partners = partners_of(old, new)
     gone = sorted(old.groups.keys() - partners.values() - {SUITES})
     differences, not_compared = [], []
@@ -205,8 +199,6 @@ def _changes(section: str, old: Group, new: Group) -> Iterator[tuple[str, Value,
         return
     if kind in (TIMERS, REACH) and not (section in old.sections and section in new.sections):
         return
-    if kind == TIMERS:
-        before = {key: value for key, value in before.items() if key in now or not _UNNAMED_TIMER.match(key)}
     if kind == FINDINGS:
         before = _under_common_keys(Findings.in_group(old), Findings.in_group(new))
     if kind == CONFIG:

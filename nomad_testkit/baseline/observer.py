@@ -36,7 +36,6 @@ from nomad_testkit.baseline.record import (
     kind_of,
     recorded_name,
 )
-from nomad_testkit.baseline.renaming import without_log_text
 from nomad_testkit.baseline.sources import findings
 from nomad_testkit.checks.probe_tasks import STARTS, Started, one_client_a_group, started
 from nomad_testkit.cluster.check import NotLookedAt
@@ -104,7 +103,7 @@ class Observer:
 
         A fact has `within` seconds from the first look, and an error as many from now.
         """
-        deadline, old = Deadline.after(within), without_log_text(old)
+        deadline = Deadline.after(within)
         too_late = Deadline(min(self._times[0] + within, deadline.at))
         while True:
             found = compare(old, self.record())

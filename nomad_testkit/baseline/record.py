@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from nomad_testkit.baseline.migration import migrated
 from nomad_testkit.errors import TestkitError, UsageError, os_errors_as
 from nomad_testkit.files.formats import numbered, require_format
 from nomad_testkit.files.ownership import replace_user_file
@@ -53,7 +54,7 @@ JOB_SPECS = "the team's jobs"
 ROLE = "role"
 """The section of CLOUD with what a group's hosts may do."""
 _CLOUD_BY_OWNERS = f"{CLOUD}, by resource"
-"""The stored name of CLOUD since its values have owners. Release 0.7 would report each as a loss, and skips this."""
+"""The stored name of CLOUD if its values have owners."""
 TERRAFORM = "Terraform"
 """The example in the record of any Terraform configuration."""
 THE_AMI = "the AMI"
@@ -99,8 +100,8 @@ class Group:
     roles: tuple[str, ...] = ()
     unseen: Mapping[str, str] = field(default_factory=dict)
     """Why a section, or all of a kind, could not be observed."""
-    uneven: Mapping[str, Sequence[str]] | None = None
-    """By section, the facts that only some hosts had. None if that is unknown, as in the records of release 0.6."""
+    uneven: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """By section, the facts that only some hosts may have had."""
     definitions: Mapping[str, str] = field(default_factory=dict)
     """A checksum of what each of the team's units does, and MASKED for a masked timer of the distribution.
 
@@ -110,14 +111,12 @@ class Group:
     context: Mapping[str, Facts] = field(default_factory=dict, compare=False, repr=False)
     """Facts that may explain a difference, and are neither compared nor stored."""
     written: Mapping[str, Facts] = field(default_factory=dict)
-    """What the team has set for its agents and units, or in its files. Release 0.7 neither stores nor reads it."""
+    """What the team has set for its agents and units, or in its files."""
     findings: Mapping[str, FindingValues] = field(default_factory=dict)
-    """By the keys of the section FINDINGS. Releases up to 0.9 neither store nor read them."""
+    """By the keys of the section FINDINGS. An older record has none."""
 
     def is_on_every_host(self, section: str, key: str) -> bool:
         """Return whether all hosts are known to have had one of its facts."""
-        if self.uneven is None:
-            return self.hosts == 1
         return key not in self.uneven.get(section, ())
 
     def describe(self) -> dict[str, Any]:
@@ -128,7 +127,7 @@ class Group:
             "unseen": dict(sorted(self.unseen.items())),
             "sections": {key: dict(sorted(facts.items())) for key, facts in sorted(self.sections.items())},
         }
-        if self.uneven is not None:
+        if self.hosts:
             described["uneven"] = {section: sorted(keys) for section, keys in sorted(self.uneven.items())}
         if self.definitions:
             described["definitions"] = dict(sorted(self.definitions.items()))
@@ -196,6 +195,7 @@ class Record:
     @classmethod
     def from_description(cls, facts: Mapping[str, Any]) -> Record:
         """Read the result of `describe`. Raise KeyError, TypeError, ValueError or AttributeError."""
+        facts = migrated(facts)
         groups = _groups(facts["groups"])
         views = {name: _groups(view) for name, view in facts.get("views", {}).items()}
         names_owners = CLOUD not in views
@@ -228,7 +228,7 @@ def _groups(stored: Mapping[str, Any]) -> dict[str, Group]:
             hosts=int(group.get("hosts", 0)),
             roles=tuple(group.get("roles", ())),
             unseen=dict(group.get("unseen", {})),
-            uneven={key: list(keys) for key, keys in group["uneven"].items()} if "uneven" in group else None,
+            uneven={key: list(keys) for key, keys in group.get("uneven", {}).items()},
             definitions=dict(group.get("definitions", {})),
             written={key: _facts(key, values) for key, values in group.get("written", {}).items()},
             findings={

@@ -8,21 +8,7 @@ from dataclasses import replace
 from itertools import filterfalse
 
 from nomad_testkit.baseline.known_findings import Findings, with_todays_groups
-from nomad_testkit.baseline.record import AT_TIMES, ERRORS, FINDINGS, MASKED, UNITS, WARNINGS, Facts, Group, Record
-from nomad_testkit.baseline.sources.logs import message_key
-
-_OF_AGENTS = [f"{kind} {agent}" for kind in (ERRORS, WARNINGS) for agent in ("consul", "nomad")]
-
-
-def without_log_text(record: Record) -> Record:
-    """Replace the agents' messages, which release 0.6 has stored as text, by their checksums."""
-    groups = {}
-    for name, group in record.groups.items():
-        sections = dict(group.sections)
-        for section in sections.keys() & _OF_AGENTS:
-            sections[section] = {message_key(key): value for key, value in sections[section].items()}
-        groups[name] = replace(group, sections=sections)
-    return replace(record, groups=groups)
+from nomad_testkit.baseline.record import AT_TIMES, FINDINGS, MASKED, UNITS, Facts, Group
 
 
 def renamed_units(old: Group, new: Group) -> dict[str, str]:
@@ -43,7 +29,7 @@ def with_units(group: Group, names: Mapping[str, str]) -> Group:
     if UNITS in sections:
         sections[UNITS] = {names.get(unit, unit): value for unit, value in sections[UNITS].items()}
     uneven = group.uneven
-    if uneven and UNITS in uneven:
+    if UNITS in uneven:
         uneven = {**uneven, UNITS: [names.get(unit, unit) for unit in uneven[UNITS]]}
     return replace(group, sections=sections, uneven=uneven, written=_with_sections(group.written, names))
 

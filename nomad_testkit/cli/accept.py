@@ -40,12 +40,10 @@ def accept(
 
     A night prints each failure's ID. An acceptance covers that subject with the items that the night found, and nothing
     worse. A failed build, or a cluster that does not form, cannot be accepted.
-
-    A repository that has or names nomad-accepted.toml, and neither has nor names that directory, gets them in the file.
     """
     from nomad_testkit.nightly.accepting import chosen_failures
     from nomad_testkit.results.acceptances import utc_today
-    from nomad_testkit.results.accepted_file import accepted_file, add_accepted, place_for_new
+    from nomad_testkit.results.accepted_file import FOLDER, accepted_file, add_accepted
 
     if everything == bool(ids):
         raise UsageError("expected either the ids of failures, or --all; a night.json is given with --from")
@@ -61,7 +59,7 @@ def accept(
         lines.append(f"accepted {one.id}{where}: {one.subject}: {'; '.join(one.values or ())}")
     files = list(dict.fromkeys(str(one.file) for one in added))
     # Scripts pass `file` to `git add`, so it has to exist and to hold all that is new.
-    written = place if (place := place_for_new(file)).exists() else file
+    written = place if (place := file.with_name(FOLDER)).exists() else file
     lines.append(
         f"wrote {written}; review and commit it" if added else f"{verdict} has no failure that is not accepted yet"
     )

@@ -93,7 +93,7 @@ def _destroy(run: Run, say: Progress, *, force: bool) -> str:
         return f"forgot {called}; the cluster itself runs on: nothing was destroyed"
     gone = None
     try:
-        with attach_target(description["target"]) as source:
+        with attach_target(description["target"], any_release=True) as source:
             target = as_target(source)
             provisioner_of(run).announce_teardown(run, say)
             gone = destroy(run, target=target, progress=say)

@@ -92,7 +92,7 @@ def the_only(runs: Sequence[Run]) -> Run:
 
 
 @contextmanager
-def opened_target(run: Run) -> Iterator[Source]:
+def opened_target(run: Run, *, any_release: bool = False) -> Iterator[Source]:
     """Open the target of a run. Raises Ec2Error if it is gone, and DeployError if its API refuses a call."""
     from nomad_testkit.ec2.cut_off import is_cut_off, living_warden
     from nomad_testkit.targets import attach_target
@@ -103,7 +103,7 @@ def opened_target(run: Run) -> Iterator[Source]:
         raise TestkitError(f"{run} has not created anything yet")
     with ExitStack() as stack:
         try:
-            target = stack.enter_context(attach_target(description["target"]))
+            target = stack.enter_context(attach_target(description["target"], any_release=any_release))
         except Ec2Error as error:
             called = run.name or run.run_id
             if pid := living_warden(description["target"]):
@@ -122,11 +122,11 @@ def opened_target(run: Run) -> Iterator[Source]:
 
 
 @contextmanager
-def opened_cluster(run: Run) -> Iterator[Cluster]:
+def opened_cluster(run: Run, *, any_release: bool = False) -> Iterator[Cluster]:
     """Open the cluster of a run, with the hosts that it was deployed with. Raises Ec2Error if it is gone."""
     from nomad_testkit.cluster.cluster import Cluster
 
-    with opened_target(run) as target:
+    with opened_target(run, any_release=any_release) as target:
         description = run.description()
         if not description.get("hosts"):
             raise TestkitError(f"{run} has no cluster")

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nomad_testkit.cli.group import answer, columns, json_option, main
-from nomad_testkit.cli.options import Whole, renamed_option
+from nomad_testkit.cli.options import Whole, setting_option
 from nomad_testkit.errors import UsageError, near_miss
+from nomad_testkit.settings.ini_files import KEYS
 from nomad_testkit.words import counted
 
 if TYPE_CHECKING:
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     metavar="N",
     help="Maximum number of runs to include.",
 )
-@renamed_option("example", metavar="NAME", help="Include only runs of the directory or bundled example of this name.")
+@setting_option(KEYS["nomad_infrastructure"], metavar="NAME", help="Include only runs of the directory or bundled example of this name.")
 @json_option
 def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
     """Show the last pytest run on this machine that deployed a cluster, compared with the previous one.

@@ -74,7 +74,7 @@ def describe_run(run: Run) -> dict[str, Any]:
         if description.get("hosts"):
             from nomad_testkit.faults.recovery import recover
 
-            with opened_cluster(run) as cluster:
+            with opened_cluster(run, any_release=True) as cluster:
                 # Repair only a cluster that was left up on purpose; the others will be destroyed.
                 facts["faults"] = [fault.describe() for fault in recover(cluster, dry_run=not description.get("kept"))]
                 hosts = every_host(cluster)
@@ -85,7 +85,7 @@ def describe_run(run: Run) -> dict[str, Any]:
                 facts["down"] = _down(facts, cluster, state)
                 facts["left_jobs"] = left_jobs(cluster)
         elif "target" in description:
-            with opened_target(run):
+            with opened_target(run, any_release=True):
                 pass
     except Ec2Error as error:
         facts |= {"state": GONE, "meaning": str(error), "down": ["its embedded EC2 is gone"]}

@@ -128,8 +128,8 @@ def _instead_of(ctx: click.Context, typed: str) -> str:
         return f"did you mean --{word}?"
     word = word.removeprefix("nomad-")
     key = "nomad_" + word.replace("-", "_")
-    if key in KEYS:  # it may be an earlier name
-        word = KEYS[key].spellings[0].word.replace("_", "-")
+    if key in KEYS:  # it may be a second name
+        word = KEYS[key].word.replace("_", "-")
     option = f"--{word}"
     if option in own:
         return f"did you mean {option}?"
@@ -150,7 +150,7 @@ def _instead_of(ctx: click.Context, typed: str) -> str:
     if similar:
         return f"did you mean {' or '.join(similar[:3])}?"
     if key in KEYS:
-        owners.append(f"pytest (as {KEYS[key].spellings[0].option})")
+        owners.append(f"pytest (as {KEYS[key].option})")
     if owners:
         advice.append(f"it is an option of {', '.join(owners[:6])}")
     elif any(argument.name == "pytest_options" for argument in arguments):

@@ -129,7 +129,7 @@ def forget_dead(progress: Progress) -> None:
             # A run without a target may be so new that its process does not hold the lock yet.
             if "target" not in description or description.get("kept") or run.used:
                 continue
-            with targets.attach_target(description["target"]):
+            with targets.attach_target(description["target"], any_release=True):
                 continue  # its cloud is alive, so there may be something to destroy
         except Ec2Error:
             if living_warden(description["target"], wait=False):

@@ -20,7 +20,7 @@ from nomad_testkit.nightly.review.remembering import is_of_its_files, version_of
 from nomad_testkit.nightly.review.reverts import note_night
 from nomad_testkit.nightly.revisions.keep import delete_earlier, update_own_baseline
 from nomad_testkit.nightly.revisions.last_good import last_good_night
-from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
+from nomad_testkit.nightly.revisions.migration import migrate
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.nightly.revisions.takeover import amis_of_last_verdict, take_over
@@ -74,7 +74,7 @@ class Mode(ABC):
         only_reads = self.request.may_release and bool(settings.ami or settings.amis)
         night.resources.enter_context(self.nights.locked(wait, only_reads=only_reads))
         night.may_write = may_write
-        night.warnings += remove_plain_text(self.nights, settings)
+        night.warnings += migrate(self.nights, settings)
         self._built_here = amis_of_last_verdict(project.places)
         if has_waited:
             self._began_ns = time.time_ns()

@@ -104,8 +104,8 @@ def ami_options(option: str, amis: Mapping[str, str]) -> list[str]:
 
 
 def infrastructure_options(folder: Path) -> list[str]:
-    """Return the options that deploy this directory in place of the user's, whichever name the user's option has."""
-    return [f"--nomad-infrastructure={folder}", f"--nomad-example={folder}"]
+    """Return the options that deploy this directory in place of the user's."""
+    return [f"--nomad-infrastructure={folder}"]
 
 
 @dataclass(frozen=True)

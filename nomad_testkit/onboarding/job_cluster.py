@@ -77,7 +77,7 @@ def names_declared_cluster(file: Path) -> bool:
 
 
 def _has_own_settings(root: Path) -> bool:
-    """Return whether it has said already how its jobs are tested, as `init` let it do up to release 0.9."""
+    """Return whether the repository says already how its jobs are tested."""
     file = pytest_file(root)
     if file and not {"nomad_jobs", "nomad_infrastructure", "nomad_example"}.isdisjoint(read_keys(file) or {}):
         return True

@@ -17,7 +17,7 @@ import pytest
 
 from nomad_testkit.errors import ExampleError, SettingsError, errors_as, near_miss
 from nomad_testkit.plugin.night_request import request_of
-from nomad_testkit.settings import STARTS, Settings, every_spelling, table
+from nomad_testkit.settings import STARTS, VARIABLES, Settings
 from nomad_testkit.settings.ini_files import KEYS, IniFiles, own_ini, read_keys
 from nomad_testkit.settings.template_options import with_template_options
 
@@ -76,7 +76,7 @@ def ini_files_of(config: pytest.Config, *, with_own: bool = True) -> IniFiles:
 def _ini_value(config: pytest.Config, key: str) -> object:
     """Return the value of an ini key. pytest's -o overrides the file, also if the two use different names."""
     overridden = {text.partition("=")[0] for text in config.getoption("override_ini", None) or ()}
-    if key not in overridden and any(one.key in overridden for one in KEYS[key].spellings):
+    if key not in overridden and any(KEYS.get(other) is KEYS[key] for other in overridden):
         return None
     return config.getini(key)
 
@@ -90,9 +90,9 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
     """Combine the options, the environment and the ini files of a session. Raises SettingsError."""
     ini = ini_files_of(config, with_own=with_own)
     skipped = STARTS if config.getoption("nomad_own_start", False) else ()
-    unread = {setting.variable for setting in every_spelling() if setting.name in skipped}
+    unread = {variable for variable, setting in VARIABLES.items() if setting.name in skipped}
     environ = {name: value for name, value in environ.items() if name not in unread}
-    settings = ini.settings(_options_of(config), environ, skip=skipped)
+    settings = ini.settings(vars(config.option), environ, skip=skipped)
     if row := row_of(config):
         settings = _of_row(settings, row)
     if settings.amis or settings.from_amis:
@@ -123,14 +123,6 @@ def _of_row(settings: Settings, name: str) -> Settings:
         return replace(settings_of_line(settings, lines[name]), example=settings.example)
 
 
-def _options_of(config: pytest.Config) -> dict[str, Any]:
-    """Return the options. The command line overrides addopts, also if the two use different names of a setting."""
-    options = dict(vars(config.option))
-    typed = {str(word).partition("=")[0] for word in config.invocation_params.args}
-    for setting in table():
-        if any(one.option in typed for one in setting.spellings):
-            options |= {one.key: None for one in setting.spellings if one.option not in typed}
-    return options
 
 
 def recipe_of(config: pytest.Config) -> Recipe:

@@ -36,11 +36,11 @@ def option_hint(word: str) -> str:
     typed = word.partition("=")[0]
     if not typed.startswith("-"):
         return ""
-    options = {key: setting.spellings[0].option for key, setting in KEYS.items() if key != WAIVERS}
+    options = {key: setting.option for key, setting in KEYS.items() if key != WAIVERS}
     name = typed.lstrip("-").replace("-", "_")
     for key in (f"nomad_{name}", name):
         if key in options:
-            return "" if typed == KEYS[key].option else f"for {typed}, did you mean {options[key]}?"
+            return "" if typed == f"--{key.replace('_', '-')}" else f"for {typed}, did you mean {options[key]}?"
     if name == "suite":
         return f"for {typed}, did you mean -m?"
     if name.startswith("nomad_"):

@@ -9,7 +9,7 @@ from datetime import UTC, date, datetime
 from itertools import chain
 from pathlib import Path
 
-from nomad_testkit.results.coverage import Item, reworded, without_check_output
+from nomad_testkit.results.coverage import Item, without_check_output
 from nomad_testkit.results.result import OF_THE_PLAN, ONCE, PASSED, Result, id_of
 
 _DESTRUCTION = re.compile(r"\bis (destroyed|replaced)\b")
@@ -37,6 +37,8 @@ class Accepted:
     """Tells an accepted destruction from an earlier one of the same address."""
     recurring: bool = False
     """Whether an accepted destruction holds for every starting point."""
+    may_have_sentences: bool = field(default=False, compare=False)
+    """Whether it is of nomad-accepted.toml, where release 0.7 has stored a result's `sentences` as its values."""
 
     @property
     def is_of_destruction(self) -> bool:
@@ -127,7 +129,7 @@ class Matcher:
         return found if all(one.is_inherited for one in found) else []
 
     def _with_value(self, result: Result, sentence: str) -> list[Accepted]:
-        return self._by_value.get((result.id, reworded(sentence)), [])
+        return [one for one in self._by_value.get((result.id, sentence), []) if one.may_have_sentences]
 
     def _covering(self, result: Result, item: Item) -> list[Accepted]:
         id, items = result.id, [item]

@@ -12,23 +12,20 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import TestkitError, UsageError, errors_as, near_miss
-from nomad_testkit.files.git.command import answer
-from nomad_testkit.files.locks import FileLock
 from nomad_testkit.files.ownership import replace_user_file, user_folder
 from nomad_testkit.files.toml import parse_toml
 from nomad_testkit.results.acceptances import EVERY_LOSS, Accepted
 from nomad_testkit.results.result import id_of
+from nomad_testkit.results.rewordings import reworded
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import own_ini, pytest_file
 
 NAME = "nomad-accepted.toml"
+"""A file with several acceptances. It is read, and never written."""
 FOLDER = "nomad-accepted"
 """The directory beside that file. It has one file for each acceptance, so that branches merge without a conflict."""
 MOST_BYTES = 4 * 2**20
 _HEADER = "# This failure does not stop a release. Delete the file to withdraw that."
-_FILE_HEADER = "# Failures that do not stop a release. `nomad-testkit accept` adds entries; delete one to withdraw it."
-_NAMES_FOLDER = rf"{FOLDER}($|[^.*_[:alnum:]-]|\.($|[[:space:]]))"
-"""For `git grep`; a glob that covers the file too does not count."""
 _KEYS = {
     "id": (str, "a string"),
     "subject": (str, "a string"),
@@ -62,49 +59,14 @@ def read_accepted(file: Path) -> list[Accepted]:
     return [entry for one in files for entry in parse_accepted(_content_of(one), one)]
 
 
-def place_for_new(file: Path) -> Path:
-    """Return where new acceptances go: the directory beside a file, unless the repository knows only the file.
-
-    Scripts and CODEOWNERS that were written for release 0.7 name the file.
-    """
-    folder = file.with_name(FOLDER)
-
-    def is_named(*pattern: str) -> bool:
-        return bool(answer(file.parent, "grep", "-I", "--files-with-matches", *pattern, "--", ":/"))
-
-    if folder.exists() or not (file.exists() or is_named("--fixed-strings", NAME)):
-        return folder
-    return folder if is_named("--extended-regexp", _NAMES_FOLDER) else file
 
 
 def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
-    """Write each new acceptance to `place_for_new`, and return those. Raise TestkitError."""
-    place = place_for_new(file)
-    with errors_as(TestkitError, f"{place} cannot be written", OSError, UnicodeError):
-        if place != file:
-            return _add_files(place, _new(file, acceptances))
-        with FileLock(file.parent, create=False).holding(f"another writer of {file}"):
-            return _append(file, _new(file, acceptances))
-
-
-def _new(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
+    """Write each new acceptance to the directory beside a file, and return those. Raise TestkitError."""
+    folder = file.with_name(FOLDER)
     known = {replace(one, reason="") for one in read_accepted(file)}
-    return [one for one in acceptances if replace(one, reason="") not in known]
-
-
-def _append(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
-    """Append entries; the file's comments and line endings stay."""
-    if not acceptances:
-        return []
-    is_new = not file.exists()
-    text = _content_of(file).decode() or _FILE_HEADER
-    more = "\n" + "".join(f"\n{as_toml(one)}" for one in acceptances)
-    text = text.rstrip() + (more.replace("\n", "\r\n") if "\r\n" in text else more)
-    entries = parse_accepted(text.encode(), file)  # a file that no night can read is never written
-    replace_user_file(file.resolve(), text)
-    if is_new:
-        file.chmod(0o644)
-    return entries[-len(acceptances) :]
+    with errors_as(TestkitError, f"{folder} cannot be written", OSError, UnicodeError):
+        return _add_files(folder, [one for one in acceptances if replace(one, reason="") not in known])
 
 
 def _add_files(folder: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:
@@ -149,7 +111,7 @@ def _content_of(file: Path) -> bytes:
 def parse_accepted(content: bytes, file: Path) -> list[Accepted]:
     """Return the entries in the content of one file. Raise UsageError."""
     if len(content) > MOST_BYTES:
-        remedy = f"delete spent entries, or move some to files in {FOLDER}/"
+        remedy = "delete spent entries"
         raise UsageError(f"{file}: expected at most {MOST_BYTES // 2**20} MiB, found more; {remedy}")
     try:
         document = parse_toml(content.decode("utf-8-sig"))
@@ -177,9 +139,12 @@ def _entry(entry: Mapping[str, Any], file: Path, number: int) -> Accepted:
         if not entry.get(key):
             raise UsageError(f"{place}: found no {key}, expected {_KEYS[key][1]}")
     # A reviewer reads the subject, so it has to be what is matched.
-    if entry["id"] != (right := id_of(entry["id"].partition("-")[0], entry["subject"])):
+    kind_of_id = entry["id"].partition("-")[0]
+    if entry["id"] != (right := id_of(kind_of_id, entry["subject"])):
         raise UsageError(f"{place}: found the id {entry['id']}, expected {right} for its subject")
-    return Accepted(**{**entry, "values": tuple(entry["values"])}, file=file)
+    subject, values = reworded(entry["subject"]), tuple(map(reworded, entry["values"]))
+    today = {"id": id_of(kind_of_id, subject), "subject": subject, "values": values}
+    return Accepted(**{**entry, **today}, file=file, may_have_sentences=file.name == NAME)
 
 
 def as_toml(one: Accepted) -> str:

@@ -8,17 +8,6 @@ from collections import Counter
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
-REWORDED = {
-    r" lacks ": " is missing ",
-    r"the driver (\S+) is healthy on only ([^;]+)": r"only \2 have a healthy driver \1",
-    r" sees no peers": " reports no peers",
-    # With "is missing" it is as long as before: a long item is cut at a fixed place, and has a checksum of the rest.
-    r" thing\(s\) that are needed": " of the requirements",
-    # A finding is about a port. Which security groups its hosts have is no part of it.
-    r"(bound rule of <id>)( or <id>)+": r"\1",
-}
-"""For each of our messages that has changed, a pattern of its earlier words, and today's. Rows are never removed."""
-
 _CHECK_OUTPUT = re.compile(r"(: check .+? is critical): .+")
 _PLACE = re.compile(r"on (?:(\d+|some) of )?(\S+): ")
 _PORTS = re.compile(r"((?:is gone, was|is new:) (?:tcp|udp|icmp|other)) (\d{1,5})(?:-(\d{1,5}))?\b")
@@ -28,11 +17,6 @@ _GROUP = re.compile(r"(?:(\d{1,9}) )?([\w-]*#)")
 _HOSTS = re.compile(rf"<{_GROUP.pattern}(, {_GROUP.pattern})*>")
 
 
-def reworded(text: str) -> str:
-    """Return a stored text in today's words."""
-    for earlier, today in REWORDED.items():
-        text = re.sub(earlier, today, text)
-    return text
 
 
 def without_check_output(text: str) -> str:
@@ -48,7 +32,7 @@ class Item:
     """One value of a result or an acceptance, split into what has failed, where, and how badly."""
 
     def __init__(self, value: str) -> None:
-        self.value = text = reworded(value)
+        self.value = text = value
         self.group_names, self.hosts_in_group = {""}, math.inf
         if place := _PLACE.match(text):
             text, self.group_names = text[place.end() :], set(place[2].split("/"))

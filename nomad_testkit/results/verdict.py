@@ -98,7 +98,8 @@ def judge(
     matcher = Matcher(unspent(acceptances, receipts_in(earlier)), today)
     judged = [(_as_failure(one), matcher.accepting(one)) for one in objections]
     with_spent = Matcher(acceptances, today)
-    failures = [_with_hint(one, with_spent) for one, covering in judged if not covering]
+    by_sentences = Matcher((replace(one, may_have_sentences=True) for one in acceptances if one.file), today)
+    failures = [_with_hint(one, with_spent, by_sentences) for one, covering in judged if not covering]
     covered = [(one, covering) for one, covering in judged if covering]
     accepted = merged(one for one, _ in covered)
     excused = [one for one in unjudged if one.excuse]
@@ -185,13 +186,13 @@ def _without_consequences(objections: Sequence[Result]) -> list[Result]:
     return [one for one in objections if not is_explained(one)]
 
 
-def _with_hint(failure: Result, with_spent: Matcher) -> Result:
+def _with_hint(failure: Result, with_spent: Matcher, by_sentences: Matcher) -> Result:
     """Explain why an entry that seems to fit a failure does not cover it."""
     if with_spent.accepting(failure):
         hint = "Its acceptance was for an earlier starting point; accept it again if it is intended."
         hint += " If every night does this by design, add `recurring = true` to its entry."
-    elif with_spent.accepting(replace(failure, needs_items=False)):
-        hint = "Its acceptance from release 0.7 also covered worse failures; delete that entry, and accept it again."
+    elif by_sentences.accepting(replace(failure, needs_items=False)):
+        hint = "An entry in the form of release 0.7 does not cover it; delete that entry, and accept it again."
     else:
         return failure
     return replace(failure, remedy=f"{failure.remedy} {hint}".strip())

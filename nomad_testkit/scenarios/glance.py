@@ -8,7 +8,6 @@ from nomad_testkit.baseline.comparison import Comparison, compare
 from nomad_testkit.baseline.host_news import differences_reach_hosts
 from nomad_testkit.baseline.observer import Observer
 from nomad_testkit.baseline.record import ERRORS, METRICS, WARNINGS, Record, kind_of
-from nomad_testkit.baseline.renaming import without_log_text
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.scenarios.views import Views, views_of
 
@@ -28,7 +27,7 @@ class Glance:
 
     def __call__(self, observer: Observer) -> bool:
         """Judge the first look. A fact that is only late makes it wait for the whole record."""
-        if self.earlier is None or observer.may_have_a_new_error(without_log_text(self.earlier)):
+        if self.earlier is None or observer.may_have_a_new_error(self.earlier):
             return False
         old, new = _without_metrics(self.earlier), _without_metrics(observer.record())
         if compare(old, new).losses:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.errors import SettingsError, did_you_mean
-from nomad_testkit.settings import Setting, Settings, every_spelling, one_spelling, table
+from nomad_testkit.settings import Setting, Settings, one_spelling, table
 
 logger = logging.getLogger(__name__)
 
@@ -54,7 +54,8 @@ INI_ONLY = {
     )
 }
 """The keys that are no fields of `Settings` and have no environment variable; see also `template_options`."""
-KEYS = {setting.key: setting for setting in every_spelling()} | INI_ONLY
+KEYS = {f"nomad_{word}": setting for setting in table() for word in setting.words} | INI_ONLY
+"""The setting of each ini key, also of a second name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +106,7 @@ class IniFiles:
         """Return a key as its file spells it, its values, and that file."""
         setting = KEYS[key]
         for file in self.files:
-            found = {one.key: self._texts(one.key, file) for one in setting.spellings}
+            found = {f"nomad_{word}": self._texts(f"nomad_{word}", file) for word in setting.words}
             one_spelling(setting, {f"{name} in {file.name}": texts for name, texts in found.items()})
             for name, texts in found.items():
                 if texts:
@@ -229,7 +230,7 @@ def _meant_key(key: str, section: str) -> str | None:
     if not _OWN_SECTION.fullmatch(section):
         return None
     prefixed = "nomad_" + key.replace("-", "_").removeprefix("nomad_")
-    return KEYS[prefixed].spellings[0].key if prefixed in KEYS else "settings"
+    return KEYS[prefixed].key if prefixed in KEYS else "settings"
 
 
 def _odd_values(keys: Mapping[str, object], file: Path) -> Iterator[str]:

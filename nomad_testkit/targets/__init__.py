@@ -123,10 +123,11 @@ def without_stored_ami(target: Target, image_id: str) -> AbstractContextManager[
     return target.without_built(image_id) if isinstance(target, EmbeddedTarget) else nullcontext(False)
 
 
-def attach_target(description: Mapping[str, Any]) -> AbstractContextManager[Source]:
+def attach_target(description: Mapping[str, Any], *, any_release: bool = False) -> AbstractContextManager[Source]:
     """Attach to a target that another process opened, by its `describe`; leaving the context only detaches.
 
-    For a cluster that `connect` found, this is only a `Source`. Raise Ec2Error if the target has ended.
+    For a cluster that `connect` found, this is only a `Source`. Raise Ec2Error if the target has ended. Without
+    `any_release`, raise UsageError for an embedded EC2 that a release before 0.10 started.
     """
     name = description.get("name")
     if name == "aws":
@@ -142,4 +143,4 @@ def attach_target(description: Mapping[str, Any]) -> AbstractContextManager[Sour
     if name != EmbeddedTarget.name:
         expected = ", ".join((EmbeddedTarget.name, "aws", CONNECTED))
         raise UsageError(f"there is no target {name!r} in this version; there are: {expected}")
-    return EmbeddedTarget.attach(description)
+    return EmbeddedTarget.attach(description, any_release=any_release)

@@ -61,5 +61,5 @@ def test_the_documented_command_remembers_the_last_night_and_leaves_the_report_t
         return json.loads((team / "nomad-artifacts/night.json").read_text())
 
     first, second = night(), night()
-    assert (first["from_ami"], second["from_ami"]) == (None, first["ami"])
+    assert (first["from_amis"].get("default"), second["from_amis"].get("default")) == (None, first["ami"])
     assert {path.lstat().st_uid for path in team.rglob("*")} == {USER}

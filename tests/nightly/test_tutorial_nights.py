@@ -57,7 +57,7 @@ def test_a_red_and_a_green_night_follow_one_of_the_last_release(runner: Runner, 
     again = night(runner, is_green=True)
     assert [one["state"] for one in again["acceptances"]] == ["used"]
     assert "the name of old-name.service" in str(again["changes"])
-    assert (again["from_ami"], again["losses"]) == (good["ami"], [])
+    assert (again["from_amis"].get("default"), again["losses"]) == (good["ami"], [])
     assert again["not_compared"] == []
     assert "Client.Reserved.MemoryMB" in str(again["changes"])
     assert (warnings(runner), stored(runner)) == (WARNINGS, {again["ami"]})
@@ -85,7 +85,7 @@ def test_terraform_itself_rolls_out(
     assert f'TOOLS: "terraform/{version}"' in (runner.repository / ".github/workflows/nomad.yml").read_text()
 
     first, second = (night(runner, is_green=True) for _ in range(2))
-    assert second["from_ami"] == first["ami"]
+    assert second["from_amis"].get("default") == first["ami"]
     assert f"with Terraform {version}" in (runner.checkout / "nomad-artifacts/pytest.log").read_text()
     (rollout,) = [case for case in junit(runner, ".//testcase") if "replaces_the_old_one" in case.attrib["name"]]
     assert rollout.find("skipped") is None

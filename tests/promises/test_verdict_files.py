@@ -1,4 +1,4 @@
-"""Scripts find a verdict and its acceptances where the last release has put them. This boots nothing."""
+"""Scripts find a verdict where the last release has put it. This boots nothing."""
 
 import json
 import sys
@@ -6,7 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from commits import commit_all
 from earlier_releases import ARCHIVE, Release, installed
 from release_states import check_out
 from tutorial import with_opentofu
@@ -48,12 +47,3 @@ def test_a_review_writes_each_file_and_a_broken_branch_replaces_them(both: list[
     assert not json.loads((today.folder / "nomad-artifacts/night.json").read_text())["passed"]
 
 
-def test_a_script_commits_what_was_accepted(release: str, both: list[Release]) -> None:
-    earlier, today = both
-    accept = ("accept", "--all", "--reason=Intended.", f"--from={ARCHIVE / release / 'red-night/night.json'}", "--json")
-    written = Path(json.loads(earlier.kit(*accept))["file"]).name
-    (today.folder / "accept.sh").write_text(f"git add {written}\n")
-    commit_all(today.folder)
-    today.kit(*accept)
-    git(today.folder, "add", written)
-    assert {line[:2] for line in git(today.folder, "status", "--porcelain").splitlines()} == {"A "}

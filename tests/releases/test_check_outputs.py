@@ -18,7 +18,7 @@ def failure(check: str, output: str) -> Result:
 @pytest.mark.parametrize("stored", ["values", "sentences"])  # 0.7 has stored the sentences
 def test_an_acceptance_without_output_covers_that_check_with_any(stored: str) -> None:
     earlier = failure("alive", "no output")
-    accepted = [Accepted(earlier.id, getattr(earlier, stored), "known")]
+    accepted = [Accepted(earlier.id, getattr(earlier, stored), "known", may_have_sentences=stored == "sentences")]
     assert accepting(failure("alive", NOT_FOUND), accepted, utc_today()) == accepted
     assert accepting(failure("ready", NOT_FOUND), accepted, utc_today()) == []
 

@@ -22,11 +22,13 @@ from release_states import ACCEPTANCES, copy_files
 from nomad_testkit import Settings
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
 from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.baseline.migration import migrated
 from nomad_testkit.baseline.record import Record, read_file, read_record
 from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places
 from nomad_testkit.nightly.revisions import takeover
+from nomad_testkit.nightly.revisions.migration import migrate
 from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.nightly.revisions.suite_record import from_text, inputs_in, row_in, suites_in
 from nomad_testkit.nightly.revisions.versions import amis_for
@@ -45,7 +47,9 @@ NAME, FURTHER = "tutorial", "staging"
 @pytest.fixture(params=sorted(HERE.glob("*/night")), ids=lambda path: path.parent.name)
 def state(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
-    return Path(shutil.copytree(request.param, tmp_path / "state"))
+    shutil.copytree(request.param, tmp_path / "state")
+    assert migrate(store(), Settings()) == []
+    return tmp_path / "state"
 
 
 def test_the_last_good_ami_has_its_baseline(state: Path) -> None:
@@ -89,7 +93,10 @@ def test_no_fact_of_a_baseline_is_dropped(state: Path, pattern: str) -> None:
 
 def assert_whole(record: Record, stored: dict[str, Any]) -> None:
     described = record.describe()
-    assert described["groups"] == stored["groups"]
+    if not any("uneven" in group for group in stored["groups"].values()):  # 0.6; tests/unit has each step
+        stored = migrated(stored)
+    for name, group in stored["groups"].items():
+        assert described["groups"][name].items() >= group.items()
     assert (described["views"], described["results"]) == (stored.get("views", {}), stored.get("results", {}))
 
 

@@ -67,7 +67,7 @@ def replace():
         say("close")
 
     @contextmanager
-    def attach_target(description):
+    def attach_target(description, any_release=False):
         yield FakeTarget()
 
     @contextmanager

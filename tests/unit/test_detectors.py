@@ -8,21 +8,20 @@ from detectors.case import fails
 from detectors.pins import MODULES, failures_in, families_of, pins_of
 
 from nomad_testkit.errors import Cause
-from nomad_testkit.results.coverage import reworded
 from nomad_testkit.wait import Broken
 
 WHAT_TO_DO = """
 Users' acceptances hold the pinned ids and values, so their nights would turn red. If you reword a stored sentence, add
-a row to REWORDED in results/coverage.py. Pin a new case with `tox -e pins`.
+a row to REWORDED in results/rewordings.py. Pin a new case with `tox -e pins`.
 """
 
 
 @pytest.mark.parametrize(("module", "family"), [(module, one) for module in MODULES for one in families_of(module)])
 def test_cases_fail_as_they_are_pinned(module: str, family: str) -> None:
     cases = failures_in(module, family)
-    found = {(case, one.id, tuple(map(reworded, one.values))) for case in cases for one in cases[case]}
+    found = {(case, one.id, one.values) for case in cases for one in cases[case]}
     pinned = [one for one in pins_of(module) if one.reason == family]
-    assert found == {(one.example, one.id, tuple(map(reworded, one.values or ()))) for one in pinned}, WHAT_TO_DO
+    assert found == {(one.example, one.id, one.values) for one in pinned}, WHAT_TO_DO
 
 
 @pytest.mark.parametrize("module", MODULES)

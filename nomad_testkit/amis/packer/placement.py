@@ -86,7 +86,7 @@ def _vpcs_of(groups: list[str], target: AwsTarget) -> set[str]:
 
 
 def _default(target: AwsTarget) -> Network | None:
-    """Return the default VPC, in which earlier releases built for such an account."""
+    """Return the default VPC; None if a build cannot use it."""
     try:
         return default_network(target.client("ec2"))
     except DeployError:

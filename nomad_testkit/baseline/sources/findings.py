@@ -51,7 +51,9 @@ def finding_value(key: str) -> str:
     >>> finding_value(key_of("closed", "no rule of sg-0a1b2c3d (web-shy-cat) has port 8301"))
     'no rule of <id> has port 8301'
     """
-    return re.sub(r"<id> \([^()]*\)", "<id>", key.partition(": ")[2])
+    value = re.sub(r"<id> \([^()]*\)", "<id>", key.partition(": ")[2])
+    # A finding is about a port. How many security groups its hosts have is no part of it.
+    return re.sub(r"(bound rule of <id>)( or <id>)+", r"\1", value)
 
 
 def finding_item(key: str, measure: Value) -> str:

@@ -31,7 +31,7 @@ from nomad_testkit.nightly.review.remembering import version_of
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.session.child import followed, run_child, whole_lines
 from nomad_testkit.runs.run import state_path
-from nomad_testkit.settings import ENV_PREFIX, STARTS, every_spelling
+from nomad_testkit.settings import ENV_PREFIX, STARTS, VARIABLES
 from nomad_testkit.targets.aws.account import session_for_child
 
 _GIVEN_AMIS = ("ami", "amis")
@@ -147,8 +147,8 @@ def _task(review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, 
     environ["PYTHONPATH"] = os.pathsep.join(dict.fromkeys([*given, *import_paths(top, checkout)]))
     if "TMPDIR" in environ:  # it may be relative
         environ["TMPDIR"] = tempfile.gettempdir()
-    for setting in (one for one in every_spelling() if one.variable in environ):
-        environ[setting.variable] = "" if setting.name in left_out else moved(environ[setting.variable])
+    for variable in VARIABLES.keys() & environ.keys():
+        environ[variable] = "" if VARIABLES[variable].name in left_out else moved(environ[variable])
 
     settings["artifacts"] = str(places.artifacts)  # also if its other settings cannot be read
     # A branch that leaves AWS must not have its base deployed there.

@@ -20,7 +20,7 @@ from nomad_testkit.nightly.review.tree import LITTER, Repository, Tree
 from nomad_testkit.report.closing import listed
 from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.values import digest
-from nomad_testkit.settings import JOBS, OF_EXAMPLE, STARTS, SUBJECTS, every_spelling
+from nomad_testkit.settings import JOBS, OF_EXAMPLE, STARTS, SUBJECTS, VARIABLES
 from nomad_testkit.settings.ini_files import KEYS
 
 Fingerprint = Mapping[str, str]
@@ -73,7 +73,7 @@ def not_compared(repository: Repository) -> Iterator[str]:
     names = {os.path.relpath(file, repository.top) for file in repository.inputs_outside_git()}
     outside = {name for name in names if name.startswith("../")}
     variables = {name for part in reaches for name in _variables(repository, part)}
-    variables |= {one.variable for one in every_spelling() if one.name in _OF_WORKFLOWS} & os.environ.keys()
+    variables |= {name for name, setting in VARIABLES.items() if setting.name in _OF_WORKFLOWS} & os.environ.keys()
     kinds = {
         "ignored by git": {name for name in names - outside if not LITTER.search(name)},
         "outside the repository": outside,
@@ -110,7 +110,7 @@ def _of_the_caller(project: Project, request: Request) -> Iterator[tuple[str, st
     if project.has_template:  # whose base is then built, whichever AMI is given
         ignored |= {"ami", "amis"}
     given = {
-        setting.name: os.environ.get(setting.variable) for setting in every_spelling() if setting.variable in os.environ
+        setting.name: os.environ[variable] for variable, setting in VARIABLES.items() if variable in os.environ
     }
     for name, value in (*given.items(), *request.settings.items()):
         if value and name not in ignored:

@@ -40,13 +40,13 @@ def find_baseline(example: ExampleRun, start: Revision, store: Store, screen: Sc
 
 
 def _from_repository(file: Path, stored: Record | None) -> Baseline:
-    """Prefer the committed baseline; if release 0.6 wrote it, add the stored results that it is missing."""
-    record = read_record(file)
-    suites = suites_in(record)
+    """Prefer the committed baseline; if it has only the results of jobs, add the others from the store."""
+    suites = suites_in(read_record(file))
     if suites and stored and stored.results:
         # The plan starts from the stored night however old or new the file is, so only that night spends a destruction.
         own = [one for one in suites.results if one.kind != ONCE]
-        added = [one for one in stored.results if one.kind == ONCE or not (record.results or one.kind == JOB)]
+        has_only_jobs = all(one.kind == JOB for one in suites.results)
+        added = [one for one in stored.results if one.kind == ONCE or (has_only_jobs and one.kind != JOB)]
         suites = replace(suites, results=[*own, *added])
     if not (suites or stored):
         return Baseline(file, notes=[f"tests and jobs are not compared: {file} is not from a whole green night"])

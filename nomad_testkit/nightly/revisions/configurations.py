@@ -143,8 +143,6 @@ class Configurations:
         """Withhold the decrypted files in the copies of the configuration `today`, and list them."""
         removed = []
         with self._writing():
-            for left in self.folder.glob("*-start"):  # release 0.7 has checked whole commits out there
-                shutil.rmtree(left)
             for copy in filter(Path.is_dir, self.folder.glob("*/*")):
                 top, facts = _origin_of(copy, today), copy.parent / _UNTRACKED
                 if not (top and (files := plain_texts(copy, top))):

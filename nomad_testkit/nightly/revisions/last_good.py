@@ -47,7 +47,7 @@ def last_good_night(night: Night, example: ExampleRun, store: Store) -> Revision
         stored = configurations.of_amis(deployed.values())
     file = store.records(example.name).find(subject)
     commit = next((ami.commit for ami in passed if ami.commit and not folder), "")
-    if file and not commit:  # release 0.6 has noted it only there
+    if file and not commit:  # no AMI has it in its tags
         commit = str(read_file(file).get("commit", ""))
 
     notes, gaps = list[str](), list[Result]()

@@ -36,11 +36,8 @@ class Records:
 
     def find(self, subject: str) -> Path | None:
         """Return the file with the record of a subject."""
-        of_release_0_6 = self.folder / f"{self.name}.json"
-        for file in (self.file_of(subject), of_release_0_6):
-            if file.exists() and read_file(file).get("subject") == subject:
-                return file
-        return None
+        file = self.file_of(subject)
+        return file if file.exists() and read_file(file).get("subject") == subject else None
 
     def write(self, record: Record, subject: str, commit: str) -> None:
         """Store the record of a subject."""

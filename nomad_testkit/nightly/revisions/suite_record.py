@@ -13,7 +13,7 @@ from nomad_testkit.bundled_suites import AUDIT
 from nomad_testkit.files.formats import FORMAT, numbered
 from nomad_testkit.provision.terraform.stored import Inputs
 from nomad_testkit.report.model import RunReport
-from nomad_testkit.results.result import JOB, PASSED, Result
+from nomad_testkit.results.result import Result
 
 
 def suite_record(report: RunReport, results: Sequence[Result] = ()) -> Record:
@@ -38,12 +38,7 @@ def suites_in(record: Record) -> Record | None:
     """Return the part of a record that `with_suites` has added; None if it has none."""
     if SUITES not in record.groups:
         return None
-    sections = record.groups[SUITES].sections
-    # Release 0.6 stored no results, but each job's row among the statuses.
-    jobs = [Result(JOB, name, PASSED) for name, row in sections.get(JOBS, {}).items() if row == "works"]
-    pages = {name: status for name, status in sections.get(JOBS, {}).items() if isinstance(status, int)}
-    groups = {SUITES: Group({**sections, JOBS: pages})}
-    return Record(groups, results=(*record.results, *jobs), caveats=record.caveats)
+    return Record({SUITES: record.groups[SUITES]}, results=record.results, caveats=record.caveats)
 
 
 def as_text(suites: Record, inputs: Inputs | None = None, rows: Mapping[str, tuple[str, str]] | None = None) -> str:

@@ -25,7 +25,7 @@ from nomad_testkit.interrupts import deferred
 from nomad_testkit.nightly.name import directory_name
 from nomad_testkit.nightly.preflight import Plan
 from nomad_testkit.nightly.request import Places, of_reviews
-from nomad_testkit.nightly.revisions.plain_text import remove_plain_text
+from nomad_testkit.nightly.revisions.migration import migrate
 from nomad_testkit.nightly.revisions.store import Store
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs
 from nomad_testkit.settings import Settings
@@ -45,7 +45,7 @@ def take_over(name: str, settings: Settings, plan: Plan, built_here: Collection[
     if not (old.configurations().folder.exists() or old.records().files() or _amis(old, plan)):
         return []
     with old.locked(progress), os_errors_as(TestkitError, f"the nights of {old.name!r} cannot be taken over"):
-        warnings, amis = remove_plain_text(old, settings), _amis(old, plan)
+        warnings, amis = migrate(old, settings), _amis(old, plan)
         if commit := _commit_of(old, amis):
             is_ours = _is_in_repository(commit) and _has_same_configuration(old, plan)
         else:

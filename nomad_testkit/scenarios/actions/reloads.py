@@ -94,8 +94,7 @@ def judge_reload(seen: Reloaded) -> Outcome:
     if not seen.can_reload:
         return NotLookedAt("ExecReload in the agent's unit")
     if seen.status:
-        said = _shown(seen.log.splitlines())
-        return Broken(f"`systemctl reload {seen.unit}` exited with {seen.status}: {said}; it runs `{seen.command}`")
+        return Broken(_failed_command(seen))
     if seen.unheard_for is not None:
         return Broken(f"`{seen.command}` exited with 0, but the agent logged no SIGHUP in {seen.unheard_for:g} s")
     if seen.api_error:
@@ -108,6 +107,17 @@ def judge_reload(seen: Reloaded) -> Outcome:
     if not _CAUGHT.search(seen.log):
         return NotLookedAt("a line in the agent's log to confirm the reload, which it survived")
     return Ok("the same process responds")
+
+
+def _failed_command(seen: Reloaded) -> str:
+    """Describe a reload that exited with an error. The end of a usage text explains nothing, but its start may."""
+    lines = seen.log.strip().splitlines()
+    said, start = _shown(seen.log.splitlines()), ""
+    if "--help" in said.partition("; ")[0]:
+        said = "its command prints a usage text"
+    if len(lines) > _LINES_SHOWN:
+        start = f"\nits output begins with: {_shown(lines[:_LINES_SHOWN])}"
+    return f"`systemctl reload {seen.unit}` exited with {seen.status}: {said}; it runs `{seen.command}`{start}"
 
 
 def _try_at(host: Host, agent: AgentName, signal_seconds: float) -> tuple[Outcome, bool]:

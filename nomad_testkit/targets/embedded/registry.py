@@ -159,7 +159,7 @@ def load_job_images(target: Source, job: Mapping[str, Any], progress: Progress) 
     It raises nothing: the hosts may have an image already, and otherwise the task's failure names the remedy.
     """
     if isinstance(target, EmbeddedTarget) and (images := job_images(job)):
-        with suppress(TestkitError):  # the cloud of an earlier release
+        with suppress(TestkitError):
             Registry(target, progress).load_missing(images)
 
 

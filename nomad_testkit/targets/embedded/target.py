@@ -36,6 +36,7 @@ from nomad_testkit.targets.base import OnEc2, default_network, find_image
 from nomad_testkit.targets.embedded import capacity, diagnosis, imported
 from nomad_testkit.targets.embedded.damage import why_withheld
 from nomad_testkit.targets.embedded.imported import home_of
+from nomad_testkit.targets.embedded.outdated import refuse_outdated
 from nomad_testkit.targets.embedded.stand_in_image import login_of
 
 if TYPE_CHECKING:
@@ -157,11 +158,16 @@ class EmbeddedTarget(OnEc2):
 
     @classmethod
     @contextmanager
-    def attach(cls, description: Mapping[str, Any]) -> Iterator[EmbeddedTarget]:
-        """Attach to a cloud of another process, and keep it alive meanwhile. Raise Ec2Error if it has ended."""
+    def attach(cls, description: Mapping[str, Any], *, any_release: bool = False) -> Iterator[EmbeddedTarget]:
+        """Attach to a cloud of another process, and keep it alive meanwhile.
+
+        Raise Ec2Error if it has ended, and without `any_release` as `refuse_outdated`.
+        """
         with closing(EmbeddedEc2.attach(Path(description["state_dir"]))) as ec2:
             if ec2.warden_pid != description["warden_pid"]:
                 raise Ec2Error(f"the embedded cloud of {ec2.state_dir} has ended, and another has taken its place")
+            if not any_release:
+                refuse_outdated(ec2)
             layers = [Path(layer) for layer in description.get("own_layers", ())]
             yield cls(ec2, own_image=description.get("own_image", ""), ami=description.get("ami"), own_layers=layers)
 
@@ -210,10 +216,6 @@ class EmbeddedTarget(OnEc2):
     def _with_docker(self) -> str:
         from nomad_testkit.targets.embedded.docker_image import docker_image
 
-        if not self._own_layers:
-            raise DeployError(
-                "an earlier release started this embedded EC2, which has no image with Docker; take its clusters down"
-            )
         image = docker_image(Cache(), self.own_image, self._own_layers, region=self.region, progress=self._progress)
         self.ec2.add_image(image)
         self.default_amis.add(image.image_id)
@@ -238,7 +240,7 @@ class EmbeddedTarget(OnEc2):
         """Return the user that an AMI, or the one that it was built from, was imported with or stands in for."""
         image = imported.imported_image(image_id)
         if image is None and image_id and image_id != self.own_image:
-            with suppress(Ec2Error):  # an unknown AMI, or a cloud of an earlier release
+            with suppress(Ec2Error):  # an unknown AMI
                 image_id = self.stand_in_for(image_id) or image_id
                 image = imported.imported_image(self.ec2.lowest_layer(image_id).parent.name)
                 if login := login_of(self.ec2.layers(image_id)):
@@ -281,7 +283,7 @@ class EmbeddedTarget(OnEc2):
             try:
                 variables = stack.enter_context(self.ec2.in_place_of_aws())
             except Ec2Error:
-                # A cloud of release 0.1 does not give its certificate. What reads AWS_ENDPOINT_URL still works.
+                # For `down`: a cloud of release 0.1 gives no certificate. What reads AWS_ENDPOINT_URL still works.
                 variables = stack.enter_context(aws_proxy((str(urlsplit(self.endpoint_url).hostname), 443), None))
             yield variables
 

@@ -64,7 +64,7 @@ def cloud_of(target: Source) -> EmbeddedEc2:
         )
     if os.geteuid() != 0:
         raise Lacking(f"cannot start Vault in the embedded EC2: {NEEDS_ROOT}")
-    if not target.ec2.network_namespace:
+    if target.ec2.is_outdated:
         raise Ec2Error("an earlier release of nomad_testkit started this embedded EC2; deploy anew to use Vault")
     return target.ec2
 

@@ -56,7 +56,7 @@ class Login:
         if self.opened is not None:
             yield self.opened
             return
-        with attach_target(self.target) as target:
+        with attach_target(self.target, any_release=True) as target:
             yield as_target(target)
 
 

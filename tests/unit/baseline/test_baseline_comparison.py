@@ -16,7 +16,6 @@ from nomad_testkit.baseline.record import AT_TIMES, MASKED, VARIES, Group, Recor
 from nomad_testkit.baseline.sources.agents import configuration
 from nomad_testkit.baseline.sources.findings import facts_of, not_checked
 from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED
-from nomad_testkit.baseline.sources.logs import message_key
 from nomad_testkit.errors import CheckFailed, UsageError
 from nomad_testkit.scenarios.rollout.rehearsal import new_findings
 
@@ -286,10 +285,6 @@ def test_a_renamed_unit_or_a_masked_timer_is_no_loss(units: Any, definitions: An
     assert outcome(of_hosts({"units": {"a": True}}, a="1f"), of_hosts({"units": units}, **definitions)) == expected
 
 
-def test_a_message_that_was_stored_as_text_equals_its_checksum() -> None:
-    text = "[WARN] login with plumtree failed"
-    assert "plumtree" not in message_key(text)
-    assert outcome(*(record({"errors nomad": {key: True}}) for key in (text, message_key(text)))) == SAME
 
 
 def test_two_lost_groups_need_two_acceptances() -> None:

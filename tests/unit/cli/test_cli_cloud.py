@@ -17,8 +17,6 @@ from eventually import eventually
 from nomad_testkit.cli import cloud
 from nomad_testkit.cli.cloud import contents
 from nomad_testkit.ec2.access_key import SECRET_KEY, AccessKey
-from nomad_testkit.ec2.control import FIRST_OPERATIONS
-from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, Run
 
 
@@ -33,7 +31,7 @@ def test_it_names_everything_that_ends_with_it(tmp_path: Path, monkeypatch: pyte
             "warden_pid": 1,
         }
         ec2: Any = SimpleNamespace(
-            client=lab.client, region=lab.region, credentials=AccessKey("AKIAIOSFODNN7EXAMPLE", "nobodys"), **facts
+            client=lab.client, is_outdated=False, region=lab.region, credentials=AccessKey("AKIAIOSFODNN7EXAMPLE", "nobodys"), **facts
         )
         assert contents(ec2) == "nothing"
         instance = lab.running()
@@ -41,8 +39,6 @@ def test_it_names_everything_that_ends_with_it(tmp_path: Path, monkeypatch: pyte
         eventually(
             "the image", lambda: lab.ec2.describe_images(ImageIds=[image])["Images"][0]["State"], "available".__eq__
         )
-        first_release: Any = SimpleNamespace(_operations=FIRST_OPERATIONS, client=lab.client)
-        assert EmbeddedEc2.given_images(first_release) == given
         copy = lab.ec2.copy_image(SourceImageId=given[0], SourceRegion=lab.region, Name="copy")["ImageId"]
         volume = lab.ec2.create_volume(Size=1, AvailabilityZone=f"{lab.region}a")["VolumeId"]
         lab.group(lab.template(), 0)

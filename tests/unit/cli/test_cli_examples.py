@@ -78,7 +78,7 @@ def test_one_red_example_releases_nothing(sessions, red):
     assert (answer["releasable"], list(Path().rglob("amis.*"))) == (False, [])
     assert "Failed: it must not ship" in Path("nomad-artifacts/report.html").read_text()
     sessions.verdicts.clear()
-    assert night()["from_ami"] == good
+    assert night()["from_amis"].get("default") == good
 
 
 @pytest.mark.parametrize("state", ["kept", "lost", "without AMIs"])

@@ -144,7 +144,7 @@ def test_trouble_after_the_commit_only_warns(nights: Nights, monkeypatch: pytest
     assert json.loads(Path("nomad-artifacts/night.json").read_text()) == night
     assert sum(note.startswith("warning: ") for note in night["notes"]) == 2
     assert night["ami"] in Path("output").read_text()
-    assert nights.night(True)["from_ami"] == night["ami"]
+    assert nights.night(True)["from_amis"].get("default") == night["ami"]
 
 
 class Killed(BaseException):
@@ -171,12 +171,12 @@ def test_the_next_night_finds_the_old_night_or_the_new_one_whole(
         with pytest.raises(Killed):
             steps.run_night(Request(settings={"target": "aws"}), print)
     night = nights.night(True)
-    assert (night["from_ami"] != old, not night["changes"], nights.recorded) == (is_committed, is_committed, [])
+    assert (night["from_amis"].get("default") != old, not night["changes"], nights.recorded) == (is_committed, is_committed, [])
 
 
 def test_ctrl_c_during_the_commit_leaves_a_green_night(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(NightlyAmis, "attach", lambda *_: signal.raise_signal(signal.SIGINT))
-    assert nights.night(True)["ami"] == nights.night(False)["from_ami"]
+    assert nights.night(True)["ami"] == nights.night(False)["from_amis"].get("default")
 
 
 def test_a_night_does_not_replace_one_that_has_passed_meanwhile(

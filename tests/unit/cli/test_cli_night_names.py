@@ -94,7 +94,7 @@ def test_a_night_leaves_another_repositorys_directory_of_that_name_alone(nights,
     enter("payments/infra", WITH_AMI)
     theirs = nights.night(True)["ami"]
     enter("search/infra", WITH_AMI)
-    assert (nights.night(True)["from_ami"], theirs in nights.amis()) == (None, True)
+    assert (nights.night(True)["from_amis"].get("default"), theirs in nights.amis()) == (None, True)
 
 
 @pytest.mark.parametrize("depth", [[], ["--depth=1"]], ids=["whole", "shallow"])
@@ -104,17 +104,17 @@ def test_only_the_repository_with_the_commit_takes_over_the_old_name(nights, ent
     commit_all(Path())
     enter("search/infra", WITH_AMI)
     first, second = nights.night(True), nights.night(True)
-    assert (first["from_ami"], {good, red} <= nights.amis()) == (None, True)
+    assert (first["from_amis"].get("default"), {good, red} <= nights.amis()) == (None, True)
     assert ["pass --name 'infra'" in str(one["notes"]) for one in (first, second)] == [True, False]
 
     git(tmp_path, "clone", "-q", *depth, (tmp_path / "payments/infra").as_uri(), "ci/infra")
     enter("ci/infra")
     nights.node_class = ""
     answer = nights.lost()
-    assert (answer["from_ami"], [one["key"] for one in answer["losses"]]) == (good, ["node_class"])
+    assert (answer["from_amis"].get("default"), [one["key"] for one in answer["losses"]]) == (good, ["node_class"])
     assert (nights.recorded, red in nights.amis()) == ([], False)
     enter("payments/infra")
-    assert nights.lost()["from_ami"] == good
+    assert nights.lost()["from_amis"].get("default") == good
 
 
 def test_the_red_ami_of_another_repository_is_not_taken_over(nights, enter):
@@ -123,7 +123,7 @@ def test_the_red_ami_of_another_repository_is_not_taken_over(nights, enter):
     enter("search/infra", WITH_AMI)
     theirs = nights.night(False, *AS_BEFORE)["ami"]
     enter("payments/infra")
-    assert (nights.night(True)["from_ami"], theirs in nights.amis()) == (good, True)
+    assert (nights.night(True)["from_amis"].get("default"), theirs in nights.amis()) == (good, True)
 
 
 def test_another_project_of_the_repository_does_not_take_over(nights, enter):
@@ -131,9 +131,9 @@ def test_another_project_of_the_repository_does_not_take_over(nights, enter):
     enter("all/a/infra")
     good = nights.night(True, *AS_BEFORE)["ami"]
     enter("all/b/infra")
-    assert nights.night(True)["from_ami"] is None
+    assert nights.night(True)["from_amis"].get("default") is None
     enter("all/a/infra")
-    assert nights.night(True)["from_ami"] == good
+    assert nights.night(True)["from_amis"].get("default") == good
 
 
 def test_a_night_without_amis_is_taken_over_with_its_baseline(nights, enter):
@@ -148,9 +148,9 @@ def test_a_night_that_has_noted_no_commit_is_known_by_its_verdict(nights, enter)
     enter("payments/infra", only_template)
     good = nights.night(True, *AS_BEFORE)["ami"]
     enter("search/infra", only_template)
-    assert nights.night(True)["from_ami"] is None
+    assert nights.night(True)["from_amis"].get("default") is None
     enter("payments/infra")
-    assert nights.night(True)["from_ami"] == good
+    assert nights.night(True)["from_amis"].get("default") == good
 
 
 def test_a_takeover_that_has_failed_is_completed(nights, enter, monkeypatch):
@@ -162,4 +162,4 @@ def test_a_takeover_that_has_failed_is_completed(nights, enter, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(takeover, "replace_private", without_room)
         assert "cannot be taken over" in json_answer("nightly", "--target", "aws", exits=1)["failures"][0]["cause"]
-    assert (nights.night(True)["from_ami"], nights.recorded) == (good, [])
+    assert (nights.night(True)["from_amis"].get("default"), nights.recorded) == (good, [])

@@ -38,15 +38,15 @@ from nomad_testkit.targets.embedded import capacity
 
 def test_a_rollout_starts_from_the_last_night_that_passed(nights: Nights) -> None:
     before = len(snapshots(nights.client))
-    assert nights.night(False)["from_ami"] is None
+    assert nights.night(False)["from_amis"].get("default") is None
     first = nights.night(True)
-    assert (first["from_ami"], nights.amis() - nights.others) == (None, {first["ami"]})
+    assert (first["from_amis"].get("default"), nights.amis() - nights.others) == (None, {first["ami"]})
     red = nights.night(False)
     assert {f"--nomad-from-ami={first['ami']}", f"--nomad-ami={red['ami']}"} <= set(nights.options)
     assert "--nomad-may-skip=rollout" in nights.options
     assert nights.amis() - nights.others == {first["ami"], red["ami"]}
     green = nights.night(True)
-    assert (green["from_ami"], nights.amis() - nights.others) == (first["ami"], {green["ami"]})
+    assert (green["from_amis"].get("default"), nights.amis() - nights.others) == (first["ami"], {green["ami"]})
     assert len(snapshots(nights.client)) == before + 1
     assert Run.every() == []  # or `sweep` would delete the AMI
 
@@ -102,7 +102,7 @@ def test_a_night_fails_if_its_cluster_has_other_amis(
     assert (result.exit_code, "no host of the cluster has ami-" in result.stdout) == (1, True)
     assert "no host of the cluster has ami-" in junit_failures()["verdict"]
     assert "<title>Red" in Path("nomad-artifacts/report.html").read_text()
-    assert nights.night(True)["from_ami"] == good
+    assert nights.night(True)["from_amis"].get("default") == good
 
 
 def test_a_wrong_waiver_is_refused_before_the_build(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -115,7 +115,7 @@ def test_amis_that_others_need_stay(nights: Nights) -> None:
     other, used = nights.night(True, "--name", "other")["ami"], nights.night(True)["ami"]
     nights.ec2.run_instances(ImageId=used, MinCount=1, MaxCount=1)
     latest = nights.night(True)["ami"]
-    assert nights.night(False, "--ami", other)["from_ami"] == latest
+    assert nights.night(False, "--ami", other)["from_amis"].get("default") == latest
     assert nights.amis() - nights.others == {other, used, latest}
 
 
@@ -129,7 +129,7 @@ def test_a_copy_with_all_tags_stays(nights: Nights) -> None:
 def test_a_part_of_a_night_does_not_replace_the_last_good_ami(nights: Nights) -> None:
     good = nights.night(True)["ami"]
     assert call("nightly", "--target", "aws", "--suite", "ami").exit_code == 0
-    assert nights.night(False)["from_ami"] == good
+    assert nights.night(False)["from_amis"].get("default") == good
 
 
 def test_an_interrupted_night_leaves_no_ami(nights: Nights) -> None:
@@ -365,7 +365,7 @@ def test_a_promoted_ami_is_the_last_good_one_and_is_never_deleted(nights: Nights
     promoted = nights.night(True)["ami"]
     nights.ec2.create_tags(Resources=[promoted], Tags=[{"Key": PROMOTED_TAG, "Value": "today"}])
     second = nights.night(True)
-    assert (second["from_ami"], nights.amis() - nights.others) == (promoted, {promoted, second["ami"]})
+    assert (second["from_amis"].get("default"), nights.amis() - nights.others) == (promoted, {promoted, second["ami"]})
 
 
 @pytest.fixture
@@ -608,7 +608,7 @@ def test_a_night_whose_old_ami_cannot_be_recorded_is_red_until_that_is_accepted(
     (failure,) = json_answer("nightly", "--target", "aws", exits=1)["failures"]
     assert f"no baseline to be compared with: {old} could not be recorded: no leader" in failure["cause"]
     accepted = nights.night(True, "--accept-losses")
-    assert (accepted["from_ami"], accepted["releasable"], nights.night(True)["not_compared"]) == (old, True, [])
+    assert (accepted["from_amis"].get("default"), accepted["releasable"], nights.night(True)["not_compared"]) == (old, True, [])
 
 
 def test_the_repositorys_baseline_is_written_only_by_a_green_night_that_differs(nights: Nights) -> None:

@@ -150,7 +150,7 @@ def test_the_base_is_tested_once_and_shares_its_ami(nights, sessions):
     save({"infra/boot.sh": "second"})
     commit_all(Path())
     first = review({"infra/new.tf": "", "infra/secret.auto.tfvars": ""})
-    assert (first["passed"], first["releasable"], first["from_ami"]) == (True, False, first["ami"])
+    assert (first["passed"], first["releasable"], first["from_amis"].get("default")) == (True, False, first["ami"])
     assert sessions.deployed[1].keys() - sessions.deployed[0].keys() == {"new.tf"}
     assert (nights.old_user_data, sessions.told.may_leave) == (["first"], True)
 
@@ -170,10 +170,10 @@ def test_a_night_is_reused_and_stays_the_last_good_one(nights, sessions):
     on_main({"README.md": "a later commit"})
     before = contents()
     built = [review({"packer/install.sh": text}) for text in ("a", "b", "b")]
-    assert [one["from_ami"] for one in built] == [good["ami"]] * 3
+    assert [one["from_amis"].get("default") for one in built] == [good["ami"]] * 3
     assert (len(sessions.deployed), sessions.told.may_leave, built[0].keys()) == (4, False, good.keys())
     assert (contents(), nights.amis() - nights.others) == (before, {good["ami"], built[1]["ami"]})
-    assert nights.night(True)["from_ami"] == good["ami"]
+    assert nights.night(True)["from_amis"].get("default") == good["ami"]
 
 
 @pytest.mark.parametrize("why", ["main has moved", "another option", "another secret", "damaged"])
@@ -563,7 +563,7 @@ def test_a_base_from_before_init_gets_todays_settings(nights):
 def test_a_given_ami_is_not_the_bases(nights):
     given = review({"packer/install.sh": ""})["ami"]
     shutil.rmtree("state")
-    assert review({"packer/install.sh": None}, "--ami", given)["from_ami"] not in (given, None)
+    assert review({"packer/install.sh": None}, "--ami", given)["from_amis"].get("default") not in (given, None)
 
 
 def test_an_invalid_configuration_is_bad_input_as_in_a_night(nights, monkeypatch):
@@ -635,7 +635,7 @@ def test_a_missing_base_gets_one_sentence(how, remedy, monkeypatch):
 def test_the_nights_start_is_not_the_reviews(nights):
     on_main({"pytest.ini": f"{INI}nomad_from_ami = ami-0123456789abcdef0\n"})
     answer = review({"infra/boot.sh": "second"})
-    assert (answer["from_ami"], nights.recorded) == (answer["ami"], [])
+    assert (answer["from_amis"].get("default"), nights.recorded) == (answer["ami"], [])
     assert "--base" in review({}, "--from-ami", answer["ami"], exits=2)["failures"][0]["cause"]
 
 
@@ -699,7 +699,7 @@ def test_reverting_what_made_the_nights_red_needs_no_acceptance(nights, bad):
     nights.lost()
     on_main({"infra/boot.sh": "a later commit"})
     answer = review(revert)
-    assert (answer["review"]["revert"], answer["from_ami"], nights.old_user_data) == (True, good["ami"], ["first"])
+    assert (answer["review"]["revert"], answer["from_amis"].get("default"), nights.old_user_data) == (True, good["ami"], ["first"])
     assert not review({"infra/boot.sh": "more than a revert"}, exits=1)["review"]["revert"]
 
 

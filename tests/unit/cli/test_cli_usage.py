@@ -53,7 +53,6 @@ def test_the_help_begins_with_the_night_and_has_each_command_under_one_purpose()
         ("nightly --only a", "did you mean --template-only?"),
         ("nightly -k leader", "pytest's options go after --"),
         ("nightly --audit-waivers a", "set nomad_audit_waivers in the ini file"),
-        ("nightly --infrastructure a --example b", "--infrastructure is 'a' and --example is 'b', but"),
         ("nightly --culprit-time 2d", "expected at most 1d"),
         ("sweep --older-than 6", "add the unit, as in 6h or 6s"),
     ],

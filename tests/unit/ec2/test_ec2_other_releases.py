@@ -1,19 +1,23 @@
 """The control protocol between releases: an embedded EC2 may be older or newer than the process that attaches to it."""
 
 import json
+import shutil
 import socket
 import threading
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import Any
 
 import pytest
+from earlier_releases import ARCHIVE
 
 from nomad_testkit.ec2.access_key import AccessKey
 from nomad_testkit.ec2.control import DESCRIPTION, OPERATIONS, SOCKET, CloudConfig
 from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.ec2.supervisor import Supervisor
-from nomad_testkit.errors import Ec2Error
+from nomad_testkit.errors import Ec2Error, UsageError
+from nomad_testkit.targets import as_target, attach_target
+from nomad_testkit.targets.embedded.imported import built_amis
 
 FIRST = {"warden_pid": 1, "region": "us-east-1", "endpoint_url": "http://127.31.255.1"}
 """What release 0.1 writes about a cloud."""
@@ -78,3 +82,29 @@ def test_a_cloud_refuses_what_only_later_releases_ask_and_ignores_their_argument
     assert supervisor._answer({"op": "keep", "later": 1}) == {}
     assert supervisor._kept
     assert set(supervisor._operations) <= set(OPERATIONS)
+
+
+@pytest.mark.parametrize(
+    ("facts", "is_refused"),
+    [({}, True), ({"release": "0.9.0"}, True), ({"release": "0.10.0"}, False), ({"release": "of a checkout"}, False)],
+)
+def test_a_cloud_before_0_10_is_only_for_status_and_down(
+    cloud: FakeCloud, facts: dict[str, str], is_refused: bool
+) -> None:
+    cloud.describe(**facts)
+    target = {"name": "embedded", "state_dir": str(cloud.folder), "warden_pid": FIRST["warden_pid"]}
+    with attach_target(target, any_release=True) as attached:
+        assert as_target(attached).lost() is None
+    with pytest.raises(UsageError, match="take it down") if is_refused else nullcontext(), attach_target(target):
+        pass
+
+
+def test_a_cloud_with_the_only_copy_of_an_ami_stays_usable(
+    cloud: FakeCloud, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(shutil.copytree(ARCHIVE / "0.3/state", tmp_path / "state")))
+    (run,) = built_amis().values()
+    target = {**run.description()["target"], "state_dir": str(cloud.folder)}
+    cloud.describe(warden_pid=target["warden_pid"], release="0.3.0")
+    with attach_target(target) as attached:
+        assert as_target(attached).lost() is None

@@ -26,7 +26,7 @@ from nomad_testkit.operations.http_traffic import flow as traffic_flow
 from nomad_testkit.operations.http_traffic.discovery import Discovery, Endpoint
 from nomad_testkit.operations.http_traffic.routes import Routes
 from nomad_testkit.operations.http_traffic.senders import Outcome, Request
-from nomad_testkit.results.acceptances import accepting, inherited, utc_today
+from nomad_testkit.results.acceptances import Accepted, accepting, inherited, utc_today
 from nomad_testkit.results.of_errors import failures_of
 
 HOW: dict[str, Any] = {"rate": 100, "timeout": SECONDS, "within": SECONDS}
@@ -96,7 +96,7 @@ def test_an_accepted_loss_covers_no_much_larger_share(undrained: list[str], in_0
         found += failures_of(failure.value, "test_a")
     known = inherited({found[0].id: found[0].values})
     assert [bool(accepting(one, known, utc_today())) for one in found] == [True, True, False]
-    assert accepting(found[0], inherited({found[0].id: [in_0_7]}), utc_today())
+    assert accepting(found[0], [Accepted(found[0].id, (in_0_7,), "known", may_have_sentences=True)], utc_today())
 
 
 def test_a_sound_service_passes(cluster: Cluster, port: int) -> None:

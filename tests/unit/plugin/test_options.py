@@ -31,7 +31,7 @@ def test_the_help_is_short_and_says_where_the_rest_is(pytester: pytest.Pytester)
 
 def test_the_help_lists_only_the_common_options(pytester: pytest.Pytester) -> None:
     listed = set(re.findall(r"^  (--nomad-[\w-]+)", pytester.runpytest("--help").stdout.str(), re.MULTILINE))
-    assert listed == {one.spellings[0].option for one in SETTINGS if one.common}
+    assert listed == {one.option for one in SETTINGS if one.common}
     assert {"--nomad-attach", "--nomad-infrastructure", "--nomad-ami", "--nomad-clients"} <= listed
 
 
@@ -54,8 +54,7 @@ def test_every_ini_key_is_accepted(pytester: pytest.Pytester) -> None:
 
 def test_the_reference_has_every_option_and_key_but_the_internal_ones() -> None:
     named = set(re.findall(r"`([\w-]+)[ `]", (ROOT / REFERENCE).read_text()))
-    old = {setting.option for setting in SETTINGS if setting.is_old_spelling}  # the page has their keys
-    assert {*METAVARS, *KEYS} - old - named == {one.option for one in INTERNAL}
+    assert {*METAVARS, *KEYS} - named == {one.option for one in INTERNAL}
 
 
 def test_the_manual_names_no_internal_option() -> None:

@@ -23,9 +23,9 @@ def loaded(pytester: pytest.Pytester, options: str, environ: dict[str, str], ini
     ("options", "environ", "ini", "own", "source"),
     [
         ("--nomad-infrastructure=a", {OLD: "b"}, "", "", "option --nomad-infrastructure"),
-        ("--nomad-example=a", {NEW: "b"}, "", "", "option --nomad-example"),
-        ("--nomad-example=a", {}, "addopts = --nomad-infrastructure=b", "", "option --nomad-example"),
-        ("--nomad-example=./a --nomad-infrastructure=a", {}, "", "", "option --nomad-infrastructure"),
+        ("--nomad-example=a", {NEW: "b"}, "", "", "option --nomad-infrastructure"),
+        ("--nomad-example=a", {}, "addopts = --nomad-infrastructure=b", "", "option --nomad-infrastructure"),
+        ("--nomad-example=b --nomad-infrastructure=a", {}, "", "", "option --nomad-infrastructure"),
         ("", {OLD: "a", NEW: ""}, "nomad_infrastructure = b", "", f"environment variable {OLD}"),
         ("", {NEW: "a"}, "nomad_example = b", "", f"environment variable {NEW}"),
         ("", {}, "nomad_example = a", "nomad_infrastructure = b", "nomad_example in pytest.ini"),
@@ -43,8 +43,6 @@ def test_the_higher_level_wins_under_either_name(
 @pytest.mark.parametrize(
     ("options", "environ", "ini"),
     [
-        ("--nomad-infrastructure=a --nomad-example=b", {}, ""),
-        ("--nomad-from-infrastructure=a --nomad-from-example=b", {}, ""),
         ("", {NEW: "a", OLD: "b"}, ""),
         ("", {}, "nomad_infrastructure = a\nnomad_example = b"),
     ],

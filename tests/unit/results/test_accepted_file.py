@@ -5,12 +5,12 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from commits import commit_all
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.nightly.accepting import chosen_failures
 from nomad_testkit.results.acceptances import Accepted
-from nomad_testkit.results.accepted_file import FOLDER, MOST_BYTES, NAME, add_accepted, read_accepted
+from nomad_testkit.results.accepted_file import FOLDER, MOST_BYTES, NAME, add_accepted, as_toml, read_accepted
+from nomad_testkit.results.result import id_of
 
 ENTRY = Accepted("job-87eba76e", ("gone",), "Retired.", subject="worker")
 
@@ -22,31 +22,22 @@ def test_two_branches_write_the_same_file_only_with_the_same_content(tmp_path: P
     assert len(written) == len(dict(written)) == 3
 
 
-@pytest.mark.parametrize(
-    ("files", "expected"),
-    [
-        ({"README.md": "nothing"}, FOLDER),
-        ({f"infra/{NAME}": "# Ours.\r\n"}, NAME),
-        ({".github/CODEOWNERS": f"/infra/{NAME} @platform"}, NAME),
-        ({"accept.sh": f"git add {NAME} || git add nomad-accepted*"}, NAME),
-        ({f"infra/{NAME}": "", f"infra/{FOLDER}/a.toml": ""}, FOLDER),
-        ({f"infra/{NAME}": "", "accept.sh": f"git add {FOLDER}"}, FOLDER),
-        ({"CODEOWNERS": f"{NAME} @platform\n{FOLDER}/ @platform"}, FOLDER),
-    ],
-)
-def test_a_repository_that_knows_only_the_file_gets_the_file(
-    tmp_path: Path, files: dict[str, str], expected: str
-) -> None:
-    for name, text in {"infra/pytest.ini": "", **files}.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_bytes(text.encode())
-    commit_all(tmp_path)
-    file, other = tmp_path / "infra" / NAME, replace(ENTRY, values=("other",))
-    for entries, new in (([ENTRY], [ENTRY]), ([ENTRY, other], [other]), ([other], [])):
-        assert add_accepted(file, entries) == new
-    assert {str(one.file).removeprefix(f"{file.parent}/").split("/")[0] for one in read_accepted(file)} == {expected}
-    if "\r" in files.get(f"infra/{NAME}", ""):
-        assert file.read_bytes().startswith(b"# Ours.\r\n\r\n[[accepted]]\r\n")
+def test_the_file_is_read_and_never_written(tmp_path: Path) -> None:
+    file, other = tmp_path / NAME, replace(ENTRY, values=("other",))
+    file.write_text(as_toml(ENTRY))
+    assert add_accepted(file, [ENTRY, other]) == [other]
+    assert file.read_text() == as_toml(ENTRY)
+    assert [(one.values, one.may_have_sentences) for one in read_accepted(file)] == [
+        (("gone",), True),
+        (("other",), False),
+    ]
+
+
+def test_a_reworded_subject_and_value_are_read_in_todays_words(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    add_accepted(tmp_path / NAME, [ENTRY])
+    monkeypatch.setattr("nomad_testkit.results.rewordings.REWORDED", {"worker": "batch", "gone": "removed"})
+    (read,) = read_accepted(tmp_path / NAME)
+    assert (read.id, read.subject, read.values) == (id_of("job", "batch"), "batch", ("removed",))
 
 
 def test_an_edited_file_is_not_overwritten(tmp_path: Path) -> None:

@@ -267,8 +267,10 @@ def test_a_destruction_is_accepted_until_the_start_has_it(monkeypatch: pytest.Mo
     ],
 )
 def test_an_entry_of_0_7_applies_unless_it_covered_too_much(found: list[Result], stored: str, is_covered: bool) -> None:
-    failures = judge([], found, [], [Accepted(found[0].id, (stored,), "known")], TODAY).failures
-    assert ["from release 0.7" in one.remedy for one in failures] == ([] if is_covered else [True])
+    text = as_toml(Accepted(found[0].id, (stored,), "known", subject=found[0].subject)).encode()
+    for file, applies in (("nomad-accepted.toml", is_covered), ("nomad-accepted/a.toml", False)):
+        failures = judge([], found, [], parse_accepted(text, Path(file)), TODAY).failures
+        assert ["of release 0.7" in one.remedy for one in failures] == ([] if applies else [True])
 
 
 @pytest.mark.parametrize(

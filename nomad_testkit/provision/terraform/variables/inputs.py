@@ -66,7 +66,7 @@ class Use:
 
 
 def has_upstream_outputs(configuration: Configuration) -> bool:
-    """Return whether releases up to 0.3 accepted a configuration; what worked with them must work as it did."""
+    """Return whether a configuration has the outputs of upstream's examples, whose variables then mean the same."""
     return set(ROLES) <= set(find_groups(configuration.outputs))
 
 
