@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import batched
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.agents.configuration import values_in
@@ -48,7 +49,7 @@ def _writes(local: ConsulClient, privileged: ConsulClient, accessor: str, token:
     with suppress(AgentApiError):  # the policies only suggest which names to ask about
         asked += written(privileged.get(f"/v1/acl/token/{accessor}", expanded="true"))
     asked = list(dict.fromkeys(asked))
-    return [one for at in range(0, len(asked), _BATCH) for one in local.writable(asked[at : at + _BATCH], token=token)]
+    return [one for batch in batched(asked, _BATCH, strict=False) for one in local.writable(batch, token=token)]
 
 
 def written(token: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import base64
 import ipaddress
 import socket
-import ssl
 from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult, unquote, urlsplit
 
+from nomad_testkit.downloads.tls import tls_context
 from nomad_testkit.errors import errors_as
 
 TIMEOUT = 30.0
@@ -53,7 +53,7 @@ class UpstreamProxy:
         connection = socket.create_connection((self.url.hostname, self.url.port or _PORTS[self.url.scheme]), TIMEOUT)
         if self.url.scheme != "https":
             return connection
-        return ssl.create_default_context().wrap_socket(connection, server_hostname=self.url.hostname)
+        return tls_context().wrap_socket(connection, server_hostname=self.url.hostname)
 
     def tunnel(self, host: str, port: int) -> socket.socket:
         """Connect to a host through the proxy. Raise OSError."""

@@ -8,7 +8,6 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any, ClassVar, Self
 
 from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean, errors_as, near_miss
@@ -175,8 +174,8 @@ class Example:
         tables.security.check(file, scripts)
         return cls(
             folder=folder,
-            declarations=MappingProxyType(declarations),
-            variables=MappingProxyType({name: variable.default for name, variable in declarations.items()}),
+            declarations=frozendict(declarations),
+            variables=frozendict({name: variable.default for name, variable in declarations.items()}),
             roles=tables.roles,
             description=tables.description,
             security=tables.security,
@@ -191,8 +190,8 @@ class Example:
         given = {name: self._checked_value(name, value) for name, value in variables.items()}
         return dataclasses.replace(
             self,
-            variables=MappingProxyType({**self.variables, **given}),
-            given=MappingProxyType({**self.given, **given}),
+            variables=frozendict({**self.variables, **given}),
+            given=frozendict({**self.given, **given}),
         )._checked()
 
     def with_settings(self, settings: Settings) -> Self:

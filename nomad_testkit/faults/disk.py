@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from nomad_testkit.checks.per_agent import hosts_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.downloads.sites import mib
 from nomad_testkit.errors import FaultError, UsageError
 from nomad_testkit.faults.agents import WITHIN, await_start, await_unit
 from nomad_testkit.faults.arguments import integer
@@ -71,8 +72,8 @@ def _lend(
     used = int(host.run(f"du -sxB1 {shlex.quote(folder)}", sudo=True).stdout.split()[0]) if folder != "/" else most
     if used + SLACK > most:
         raise FaultError(
-            f"{host}: {_mib(available)} are free in {folder}, and at most {_mib(most)} may be taken; on the embedded "
-            f"EC2 that is this machine's space. Raise `most`, or choose a folder with less than {_mib(most - SLACK)}, "
+            f"{host}: {mib(available)} are free in {folder}, and at most {mib(most)} may be taken; on the embedded "
+            f"EC2 that is this machine's space. Raise `most`, or choose a folder with less than {mib(most - SLACK)}, "
             "such as an agent's data, for which a small file system is made"
         )
     units = _users(cluster, host, folder)
@@ -121,5 +122,3 @@ def _free(host: Host, folder: str) -> int:
     return int(shown[0]) * int(shown[1])
 
 
-def _mib(size: int) -> str:
-    return f"{size / 2**20:.0f} MiB"

@@ -7,7 +7,6 @@
 
 from __future__ import annotations
 
-import codecs
 import functools
 import json
 import re
@@ -35,10 +34,8 @@ class ParseError(ValueError):
 
 
 def read_text(file: Path) -> str:
-    """Return a file's text without a byte order mark; PowerShell writes UTF-16. Raise OSError."""
-    content = file.read_bytes()
-    is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return content.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
+    """Return a file's text without a byte order mark, and with its own line endings. Raise OSError."""
+    return file.read_bytes().decode("utf-8-sig", errors="replace")
 
 
 @functools.lru_cache(maxsize=256)

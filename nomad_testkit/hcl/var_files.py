@@ -56,7 +56,7 @@ def in_file(file: Path, declared: Collection[str]) -> list[Assignment]:
 
     Raise ExampleError, without any of its text, for a file that cannot be read or is invalid JSON.
     """
-    text = read_text(file).replace("\r\n", "\n")
+    text = read_text(file, newline=None)
     try:
         return assignments(text, is_json=is_json(file, text))
     except ParseError as error:
@@ -68,10 +68,13 @@ def in_file(file: Path, declared: Collection[str]) -> list[Assignment]:
     return [expression(name, value) for name, value in zip(parts[1::2], parts[2::2], strict=True)]
 
 
-def read_text(file: Path) -> str:
-    """Return the text of a file of variables. Raise ExampleError."""
+def read_text(file: Path, newline: str | None = "") -> str:
+    """Return the text of a file of variables, by default with its own line endings. Raise ExampleError."""
     with os_errors_as(ExampleError, f"{file} cannot be read"):
-        return syntax.read_text(file)
+        text = file.read_text("utf-8-sig", errors="replace", newline=newline)
+    if "\0" in text:  # no value would be found, so none would be hidden in Terraform's error
+        raise ExampleError(f"{file}: expected text in UTF-8, found zero bytes")
+    return text
 
 
 def is_json(file: Path, text: str) -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -186,13 +185,12 @@ def _read_candidate(path: Path) -> str:
         return ""
     with path.open("rb") as file:
         data = file.read(_HEAD)
-        encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-        head = data.decode(encoding, errors="replace")
+        head = data.decode("utf-8-sig", errors="replace")
         if len(data) == _HEAD:
             head = head[: head.rfind("\n") + 1] or head  # the last line may end within a word
         if "\0" in head or not _BEGINNING.match(head, _after_filler(head, 0)):
             return ""
-        return (data + file.read()).decode(encoding, errors="replace")
+        return (data + file.read()).decode("utf-8-sig", errors="replace")
 
 
 def _is_job(text: str) -> bool:

@@ -22,13 +22,6 @@ HEADERS = (
 _MIME = b"mime-version:"
 _MIME_WITHIN = 4096
 """The number of bytes in which cloud-init looks for a MIME header."""
-_MARKS = {
-    b"\xef\xbb\xbf": "UTF-8",
-    b"\xff\xfe\x00\x00": "UTF-32",
-    b"\x00\x00\xfe\xff": "UTF-32",
-    b"\xff\xfe": "UTF-16",
-    b"\xfe\xff": "UTF-16",
-}
 _MOST_UNPACKED = 16 * 1024 * 1024
 _EXPECTED = (
     "a beginning that cloud-init handles: #! and an interpreter, #cloud-config, #include, #cloud-boothook, "
@@ -64,10 +57,9 @@ def user_data_fault(data: bytes) -> Fault | None:
         if not unpacking.eof and not unpacking.unconsumed_tail:
             return "user_data", "gzip that is cut off", "the complete output of gzip"
         whole = unpacking.eof
-    for mark, encoding in _MARKS.items():
-        if data.startswith(mark):
-            found = f"{where}text that begins with a byte order mark of {encoding}"
-            return "user_data", found, "UTF-8 without a byte order mark, which would precede the first line"
+    if data.startswith(codecs.BOM_UTF8):
+        found = f"{where}text that begins with a byte order mark of UTF-8"
+        return "user_data", found, "UTF-8 without a byte order mark, which would precede the first line"
     try:
         # cloud-init decodes all of it as UTF-8; otherwise it finds no type, or cannot write the script.
         codecs.getincrementaldecoder("utf-8")().decode(data, final=whole)

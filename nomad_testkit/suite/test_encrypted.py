@@ -57,6 +57,7 @@ def connect_to_api(host: Host, name: AgentName) -> socket.socket:
 def tls_context(ca: Path | None, *certificate: Path) -> ssl.SSLContext:
     """Return a client's context that trusts a CA, or else the CAs of this machine."""
     context = ssl.create_default_context(cafile=ca)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # as the agents verify
     if certificate:
         context.load_cert_chain(*map(str, certificate))
     return context

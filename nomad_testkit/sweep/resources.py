@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from datetime import datetime
+from itertools import batched
 from typing import Any
 
 from nomad_testkit.runs.tags import (
@@ -163,8 +164,8 @@ class Inventory:
             return self.groups()
         listed = self._listing(kind, self._tag)
         if kind == INSTANCE and (members := sorted(self.members.keys() - {one.id for one in listed})):
-            for start in range(0, len(members), _FILTER_VALUES):
-                found = self._listing(kind, {"instance-id": members[start : start + _FILTER_VALUES]})
+            for batch in batched(members, _FILTER_VALUES, strict=False):
+                found = self._listing(kind, {"instance-id": list(batch)})
                 listed += [replace(one, run_id=self.members[one.id].run_id) for one in found if not one.run_id]
         if self._of_packer:
             listed += [one for one in _resources(kind, untagged(self._ec2, kind, self._run_id)) if one not in listed]

@@ -8,13 +8,13 @@ import inspect
 import re
 import sys
 import tomllib
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator, Mapping
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
 import click
-from annotationlib import Format, get_annotations
 
 PUBLIC: dict[str, list[str]] = tomllib.loads((files("nomad_testkit") / "public_api.toml").read_text())
 

@@ -276,7 +276,7 @@ output "size" { value = var.size }
 """
     folder = write(tmp_path / "mine", main=main)
     file = tmp_path / "mine.tfvars"
-    file.write_text(f'phrase = "{SECRET}"\r\nsize = 1\r\n', encoding="utf-16")
+    file.write_text(f'phrase = "{SECRET}"\r\nsize = 1\r\n', encoding="utf-8-sig")
     one = applying(tool, folder, tmp_path / "run", var_files=[file])
     file.unlink()
     assert one.apply() == {"size": 1}

@@ -8,6 +8,7 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import batched
 
 from nomad_testkit.amis.inspection.baked_in import SEARCH_SECONDS
 from nomad_testkit.amis.inspection.configuration import config_files, config_paths, unit_files
@@ -110,8 +111,7 @@ def is_amended(path: str, of_agents: Sequence[str]) -> bool:
 def texts(host: Host, paths: Sequence[str]) -> dict[str, str]:
     """Read those of some files that are text. They may contain secrets. Raise HostError."""
     found = {}
-    for start in range(0, len(paths), _BATCH):
-        batch = paths[start : start + _BATCH]
+    for batch in batched(paths, _BATCH, strict=False):
         command = f"set -- {shlex.join(batch)}\n" + script(__file__, "texts.sh")
         # The error of a failed command would include its output.
         lines = host.run(command, sudo=True, check=False, timeout=SEARCH_SECONDS).stdout.splitlines()

@@ -9,6 +9,7 @@ import os
 import re
 from collections.abc import Iterator
 from fnmatch import fnmatch
+from itertools import batched
 from pathlib import Path
 
 from nomad_testkit.amis.inspection.baked_in import HARMLESS, LIBRARIES, NO_SECRETS, SEARCHED, STATE, has_setting
@@ -37,8 +38,8 @@ def secret_files(root: Path) -> list[str]:
     searched = {*of_agents, *(path for path in files if path.startswith(below))}
     texts = [path for path in searched if (root / path[1:]).stat().st_size < _LARGEST]
     texts = [path for path in texts if not any(fnmatch(path, harmless) for harmless in HARMLESS)]
-    for start in range(0, len(texts), _BATCH):
-        found.update(_matching(root, texts[start : start + _BATCH]))
+    for batch in batched(texts, _BATCH, strict=False):
+        found.update(_matching(root, list(batch)))
     return sorted(found)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Collection
+from itertools import batched
 from pathlib import Path
 
 from nomad_testkit.amis.mix.changes import DATABASES, STORAGE, Change
@@ -60,8 +61,7 @@ def write_layer(folder: Path, below: Tree, source: Tree, changes: Collection[Cha
 
 def _copy(paths: list[str], source: Tree, folder: Path) -> None:
     """Copy files with all their attributes. A hard link would change the inodes of the stored AMI."""
-    for start in range(0, len(paths), _FILES_A_COMMAND):
-        batch = [f".{path}" for path in paths[start : start + _FILES_A_COMMAND]]
+    for batch in batched((f".{path}" for path in paths), _FILES_A_COMMAND, strict=False):
         run("cp", "--archive", "--reflink=auto", "--parents", "--target-directory", folder, *batch, cwd=source.root)
 
 

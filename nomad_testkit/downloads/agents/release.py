@@ -7,26 +7,18 @@ import json
 import os
 import re
 import shutil
-import time
 import zipfile
-from collections.abc import Callable
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
-from urllib.parse import urlsplit
 
 from nomad_testkit.downloads.agents.binary import Product, sha256_of
 from nomad_testkit.downloads.agents.versions import finals, licence, newest
 from nomad_testkit.downloads.architecture import machine_architecture
-from nomad_testkit.downloads.retries import ATTEMPTS
-from nomad_testkit.downloads.sites import BUSY, mib, verify_signature
-from nomad_testkit.errors import AgentSourceError, WaitTimeout, errors_as, root_cause
+from nomad_testkit.downloads.sites import verify_signature
+from nomad_testkit.downloads.source_images import transfer
+from nomad_testkit.downloads.source_images.transfer import Site, SourceUnavailable
+from nomad_testkit.errors import AgentSourceError, errors_as
 from nomad_testkit.events import Progress
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
-
-if TYPE_CHECKING:
-    from requests import Response
-
-T = TypeVar("T")
 
 OFFICIAL_SITE = "https://releases.hashicorp.com"
 SITE_VARIABLE = "NOMAD_TESTKIT_RELEASES_URL"
@@ -48,13 +40,6 @@ _KEY_ID = "72D7468F"
 The plain .sig of old releases is by a revoked key; new releases may have only that one, by the current key.
 """
 
-# Short, since a machine without access to the site builds the agent instead.
-_CONNECT_SECONDS = 3.05
-_READ_SECONDS = 30.0
-_SUMS_SECONDS = 20.0
-_ZIP_SECONDS = 900.0
-_RETRY_SECONDS = 1.0
-_PROGRESS_BYTES = 8 * 1024 * 1024
 
 
 class ReleaseUnavailable(AgentSourceError):
@@ -88,7 +73,7 @@ def published_sha256(name: Product, version: str) -> str:
     """
     url = f"{_folder(name, version)}/{name}_{version}_SHA256SUMS"
 
-    content = _fetch(url, _content)
+    content = _read(url)
     _require_signature(name, url, content)
     wanted = zip_name(name, version)
     for line in content.decode(errors="replace").splitlines():
@@ -105,7 +90,7 @@ def newest_version(name: Product) -> str:
     """
     url = f"{site()}/{name}/index.json"
     try:
-        content = _fetch(url, _content)
+        content = _read(url)
         return newest(json.loads(content)["versions"])
     except (ReleaseUnavailable, ValueError, KeyError, TypeError) as error:
         reason = error if isinstance(error, ReleaseUnavailable) else f"{url} is no list of releases: {error!r}"
@@ -114,10 +99,11 @@ def newest_version(name: Product) -> str:
 
 def versions_if_reachable(name: Product) -> list[str]:
     """List the site's final versions, or none unless it responds at the first try and without delay."""
-    import requests
+    from nomad_testkit.downloads.web import download_session
 
     try:
-        return finals(requests.get(f"{site()}/{name}/index.json", timeout=_CONNECT_SECONDS).json()["versions"])
+        with download_session() as session:
+            return finals(session.get(f"{site()}/{name}/index.json", timeout=transfer.CONNECT_SECONDS).json()["versions"])
     except (OSError, ValueError, KeyError, TypeError):
         return []
 
@@ -141,8 +127,8 @@ def _signature(urls: list[str]) -> bytes:
     """Return the first signature that the site has."""
     for url in urls[:-1]:
         with contextlib.suppress(ReleaseUnavailable):
-            return _fetch(url, _content, reached=True)
-    return _fetch(urls[-1], _content, reached=True)
+            return _read(url, reached=True)
+    return _read(urls[-1], reached=True)
 
 
 def download(name: Product, version: str, sha256: str, folder: Path, progress: Progress) -> Path:
@@ -153,21 +139,8 @@ def download(name: Product, version: str, sha256: str, folder: Path, progress: P
     """
     archive = folder / zip_name(name, version)
     url = f"{_folder(name, version)}/{archive.name}"
-
-    def save(response: Response) -> Path:
-        total = int(response.headers.get("Content-Length", 0))
-        done, reported = 0, 0
-        with archive.open("wb") as file:
-            for chunk in response.iter_content(1024 * 1024):
-                file.write(chunk)
-                done += len(chunk)
-                if done - reported >= _PROGRESS_BYTES:
-                    reported = done
-                    progress(f"downloading {name} {version}: {mib(done)} of {mib(total) if total else 'unknown'}")
-        return archive
-
-    progress(f"downloading {name} {version} ({licence(name, version)}) from {url}")
-    _fetch(url, save, _ZIP_SECONDS, reached=True)
+    with _as_unavailable():
+        Site(reached=True).download(url, archive, f"{name} {version} ({licence(name, version)})", progress)
     digest = sha256_of(archive)
     if digest != sha256:
         variable = OPENTOFU_SITE_VARIABLE if name == "tofu" else SITE_VARIABLE
@@ -192,40 +165,20 @@ def zip_name(name: Product, version: str) -> str:
     return f"{name}_{version}_linux_{machine_architecture()}.zip"
 
 
-def _content(response: Response) -> bytes:
-    return response.content
 
 
-def _fetch(url: str, read: Callable[[Response], T], seconds: float = _SUMS_SECONDS, *, reached: bool = False) -> T:
-    """GET `url`; try for `seconds` while the site is busy, and ATTEMPTS times if a connection stalls or breaks.
 
-    A site that cannot be connected to is given up at once, unless it was `reached` before.
-    """
-    # Imported late, since every pytest run on the machine loads the plugin, and few download anything.
-    import requests
 
-    def probe() -> Ok[T] | Pending:
-        nonlocal reached
-        with requests.get(url, stream=True, timeout=(_CONNECT_SECONDS, _READ_SECONDS)) as response:
-            reached = True
-            if response.status_code in BUSY:
-                return Pending(f"HTTP {response.status_code} {response.reason}")
-            if response.status_code != 200:
-                raise ReleaseUnavailable(f"{url}: HTTP {response.status_code} {response.reason}")
-            return Ok(read(response))
+def _read(url: str, *, reached: bool = False) -> bytes:
+    with _as_unavailable():
+        return Site(reached=reached).read(url)
 
-    for _ in range(ATTEMPTS):
-        try:
-            return wait_until(url, probe, deadline=Deadline.after(seconds), interval=_RETRY_SECONDS)
-        except WaitTimeout as error:
-            raise ReleaseUnavailable(str(error)) from error
-        except requests.RequestException as error:
-            if not reached and not isinstance(error, requests.ReadTimeout):
-                why = root_cause(error)
-                unavailable = ReleaseUnavailable(f"{url} cannot be reached ({why})")
-                words = getattr(why, "strerror", None) or why
-                unavailable.unreachable = f"{urlsplit(url).hostname} cannot be reached ({words})"
-                raise unavailable from error
-            failure = error
-        time.sleep(_RETRY_SECONDS)
-    raise ReleaseUnavailable(f"{url} stalled or broke off in {ATTEMPTS} attempts ({root_cause(failure)})") from failure
+
+@contextlib.contextmanager
+def _as_unavailable() -> Iterator[None]:
+    try:
+        yield
+    except SourceUnavailable as error:
+        unavailable = ReleaseUnavailable(str(error))
+        unavailable.unreachable = error.unreachable
+        raise unavailable from error

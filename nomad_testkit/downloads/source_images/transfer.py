@@ -1,4 +1,4 @@
-"""Get files from a vendor's site or its mirror, over connections that stall or break."""
+"""Get files from a site of images or releases, or its mirror, over connections that stall or break."""
 
 from __future__ import annotations
 
@@ -16,19 +16,22 @@ from nomad_testkit.errors import ImageError, root_cause
 from nomad_testkit.events import Progress
 from nomad_testkit.files.disk_space import free_bytes
 
-# Short, since a template for Debian 12 is built without the site if that is unreachable.
-_CONNECT_SECONDS = 3.05
+# Short, since agents and templates for Debian 12 are built without a site that is unreachable.
+CONNECT_SECONDS = 3.05
 _READ_SECONDS = 30.0
 _RETRY_SECONDS = 2.0
 _PROGRESS_SECONDS = 5.0
 _CHUNK = 256 * 1024
-_LARGEST_INDEX = 4 * 2**20
+_LARGEST_INDEX = 32 * 2**20
 _ABSENT = frozenset({403, 404, 410})
 """A site in S3 responds with 403 to a request for a file that it does not have."""
 
 
 class SourceUnavailable(ImageError):
-    """An image cannot be had, so another may take its place."""
+    """A file cannot be had, so another may take its place."""
+
+    unreachable = ""
+    """Why the site cannot be reached, in a few words; empty if it can."""
 
 
 class NoSuchFile(SourceUnavailable):
@@ -61,8 +64,8 @@ def mirrored(url: str, mirror: str | None) -> str:
 class Site:
     """One site. If it cannot be connected to, it is given up at once, unless it has responded before."""
 
-    def __init__(self) -> None:
-        self._reached = False
+    def __init__(self, *, reached: bool = False) -> None:
+        self._reached = reached
 
     def read(self, url: str) -> bytes:
         """Return a small file. Raise SourceUnavailable."""
@@ -110,9 +113,14 @@ class Site:
         # Imported late, since every pytest run on the machine loads the plugin, and few download anything.
         import requests
 
+        from nomad_testkit.downloads.web import download_session
+
         headers = {"Accept-Encoding": "identity", **({"Range": f"bytes={start}-"} if start else {})}
         try:
-            with requests.get(url, headers=headers, stream=True, timeout=(_CONNECT_SECONDS, _READ_SECONDS)) as response:
+            with (
+                download_session() as session,
+                session.get(url, headers=headers, stream=True, timeout=(CONNECT_SECONDS, _READ_SECONDS)) as response,
+            ):
                 self._reached, status = True, response.status_code
                 if status == 416 and start:  # nothing follows; the checksum decides whether the file is right
                     yield _Body(start, start, iter(()))
@@ -130,7 +138,10 @@ class Site:
             why = root_cause(error)
             if self._reached or isinstance(error, requests.ReadTimeout):
                 raise _Interrupted(why) from None
-            raise SourceUnavailable(f"{url} cannot be reached ({why})") from None
+            unavailable = SourceUnavailable(f"{url} cannot be reached ({why})")
+            words = getattr(why, "strerror", None) or why
+            unavailable.unreachable = f"{urlsplit(url).hostname} cannot be reached ({words})"
+            raise unavailable from None
 
 
 @contextmanager

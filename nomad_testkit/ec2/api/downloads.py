@@ -18,6 +18,7 @@ from werkzeug.datastructures import EnvironHeaders
 from werkzeug.wrappers import Response
 from werkzeug.wsgi import ClosingIterator
 
+from nomad_testkit.downloads.tls import tls_context
 from nomad_testkit.ec2.api.errors import ApiError
 from nomad_testkit.ec2.machines.spec import EXPLANATION, NO_EGRESS, ONLY_PROVISIONING, InstanceView
 from nomad_testkit.ec2.vpc.download_names import CHECK_IP, Download, public_download
@@ -58,7 +59,7 @@ def connect_outside(name: str, *, secure: bool) -> socket.socket:
 
 @cache
 def _trusted() -> ssl.SSLContext:
-    return ssl.create_default_context()
+    return tls_context()
 
 
 class PublicDownloads:

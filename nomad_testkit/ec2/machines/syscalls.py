@@ -27,7 +27,7 @@ _MOUNT_ATTR_IDMAP = 0x100000
 MOUNT_ATTR_RDONLY, MOUNT_ATTR_NOSUID, MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC = 1, 2, 4, 8
 _RESOLVE_NO_MAGICLINKS = 0x02
 _RESOLVE_IN_ROOT = 0x10
-_CLONE_FS, _CLONE_NEWNS, _CLONE_NEWIPC, _CLONE_NEWNET = 0x200, 0x20000, 0x8000000, 0x40000000
+
 _MNT_DETACH = 2
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -138,18 +138,18 @@ def detach_mount(folder: Path) -> None:
 
 def enter_mounts(namespace: Path) -> None:
     """Move the calling thread, and no other, to a mount namespace for good (setns(2))."""
-    _check(_libc.unshare(_CLONE_FS), "a thread's root folder")
-    _enter(namespace, _CLONE_NEWNS)
+    os.unshare(os.CLONE_FS)
+    _enter(namespace, os.CLONE_NEWNS)
 
 
 def enter_network(namespace: Path) -> None:
     """Move the calling thread, and no other, to a network namespace for good (setns(2))."""
-    _enter(namespace, _CLONE_NEWNET)
+    _enter(namespace, os.CLONE_NEWNET)
 
 
 def enter_ipc(namespace: Path) -> None:
     """Move the calling thread, and no other, to an IPC namespace for good (setns(2))."""
-    _enter(namespace, _CLONE_NEWIPC)
+    _enter(namespace, os.CLONE_NEWIPC)
 
 
 def act_as(user: int) -> None:
@@ -183,7 +183,7 @@ def descriptor_of(pid: int, number: int) -> int:
 
 def _enter(namespace: Path, kind: int) -> None:
     with closing_fd(os.open(namespace, os.O_RDONLY | os.O_CLOEXEC)) as opened:
-        _check(_libc.setns(opened, kind), str(namespace))
+        os.setns(opened, kind)
 
 
 def _check(result: int, what: str) -> None:

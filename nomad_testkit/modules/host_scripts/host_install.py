@@ -8,6 +8,7 @@ import platform
 import py_compile
 import re
 import shutil
+import ssl
 import sys
 import tempfile
 import urllib.error
@@ -105,10 +106,14 @@ class NotFound(HostFault):
 def download(url: str, target: Path, host: LocalHost) -> None:
     """Download a file; retry transient errors. Raise HostFault, which names the URL: NotFound if there is none."""
 
+    context = ssl.create_default_context()
+    # As curl verifies. Python's strict rules, from 3.13 on, refuse the CAs of several inspecting proxies.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+
     def probe() -> None:
         try:
             # The option's type allows three schemes only.
-            with urllib.request.urlopen(url, timeout=30) as source, target.open("wb") as file:  # noqa: S310
+            with urllib.request.urlopen(url, timeout=30, context=context) as source, target.open("wb") as file:  # noqa: S310
                 shutil.copyfileobj(source, file)
                 wanted = source.headers.get("Content-Length")
                 if wanted is not None and int(wanted) != file.tell():

@@ -11,7 +11,6 @@ from typing import Any
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git.command import answer, repository_of
-from nomad_testkit.hcl import syntax
 from nomad_testkit.hcl.var_files import assignments, in_file, is_json
 from nomad_testkit.onboarding.repository.environments import Environment, environment_of
 from nomad_testkit.onboarding.repository.files import LARGEST, folders
@@ -97,7 +96,7 @@ def assigned_in(file: Path, declared: Collection[str]) -> set[str]:
 def values_in(file: Path, declared: Collection[str]) -> dict[str, Any]:
     """Return all values of a file if it has only literal assignments, and one of them to a declared variable."""
     with suppress(OSError, ValueError, RecursionError):
-        text = syntax.read_text(file).replace("\r\n", "\n")
+        text = file.read_text("utf-8-sig", errors="replace")
         if {*_KEY.findall(text)} & {*declared}:  # parsing every file would take long
             found = assignments(text, is_json=is_json(file, text))
             if not any(re.search(r"(?<!\$)\$\{|\{\{", one.source) for one in found):

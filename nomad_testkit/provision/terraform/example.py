@@ -9,7 +9,6 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any, ClassVar, Self
 
 from nomad_testkit.errors import ExampleError, SettingsError, errors_as
@@ -73,8 +72,8 @@ class TerraformExample(Example):
         assigned.pop("ssh_private_key_file", None)
         return cls(
             folder=folder,
-            declarations=MappingProxyType(declared),
-            variables=MappingProxyType({**defaults, **assigned}),
+            declarations=frozendict(declared),
+            variables=frozendict({**defaults, **assigned}),
             roles=Roles(
                 **{role: (groups[role].group if role in groups else names[-1],) for role, (names, _) in ROLES.items()}
             ),

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from nomad_testkit.hcl.nested import leaves
 from nomad_testkit.hcl.syntax import unquoted
 
-UNKNOWN = object()
+UNKNOWN = sentinel("UNKNOWN")
 """A value that is known only after the apply."""
 _INDEX = re.compile(r'\[(\d+|"(\\.|[^"\\])*")\]')
 _STEP = re.compile(rf"((?:data\.)?[\w-]+\.[\w-]+)(?:{_INDEX.pattern})?")

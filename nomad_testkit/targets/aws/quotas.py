@@ -6,6 +6,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import batched
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import Requirement
@@ -115,8 +116,8 @@ def types_not_in_zones(ec2: Any, launches: Sequence[LaunchRequest], *, remark: P
 
 
 def _vcpus(ec2: Any, types: Sequence[str]) -> Iterator[tuple[str, int]]:
-    for start in range(0, len(types), 100):  # the limit of DescribeInstanceTypes
-        answer = ec2.describe_instance_types(InstanceTypes=list(types[start : start + 100]))
+    for batch in batched(types, 100, strict=False):  # the limit of DescribeInstanceTypes
+        answer = ec2.describe_instance_types(InstanceTypes=list(batch))
         for kind in answer["InstanceTypes"]:
             yield kind["InstanceType"], int(kind["VCpuInfo"]["DefaultVCpus"])
 

@@ -31,7 +31,7 @@ def site(monkeypatch: pytest.MonkeyPatch, release_keys: SigningKeys, tmp_path: P
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
     monkeypatch.setenv("NOMAD_TESTKIT_RELEASES_KEY", str(tmp_path / "releases.asc"))
     # A slow handshake would count as an unreachable site, and Go would build the agent.
-    monkeypatch.setattr("nomad_testkit.downloads.agents.release._CONNECT_SECONDS", 120.0)
+    monkeypatch.setattr("nomad_testkit.downloads.source_images.transfer.CONNECT_SECONDS", 120.0)
     with file_site(context) as served:
         monkeypatch.setenv("NOMAD_TESTKIT_RELEASES_URL", f"{served.url}/")
         served.sign = lambda content: release_keys.sign(content, "ours")

@@ -3,6 +3,7 @@
 import hashlib
 import json
 import os
+import random
 import select
 import struct
 import threading
@@ -35,6 +36,7 @@ from nomad_testkit.downloads.agents.sources import wanted
 from nomad_testkit.downloads.agents.versions import KNOWN, Known
 from nomad_testkit.downloads.architecture import elf_architecture, machine_architecture
 from nomad_testkit.downloads.cache import Cache
+from nomad_testkit.downloads.source_images import transfer
 from nomad_testkit.errors import AgentSourceError
 from nomad_testkit.settings import Settings
 
@@ -223,7 +225,7 @@ def test_an_unreachable_site_is_tried_once(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_a_busy_site_is_tried_again(site: FileSite, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(release, "_RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(transfer, "_RETRY_SECONDS", 0.01)
     content = program("Nomad v9.9.9\n")
     publish(site, "nomad", "9.9.9", content)
     site.failures = [503]
@@ -234,29 +236,38 @@ def test_a_busy_site_is_tried_again(site: FileSite, tmp_path: Path, monkeypatch:
     assert len(site.requests) == 6
 
 
+def test_a_download_that_breaks_off_is_resumed(site: FileSite, tmp_path: Path) -> None:
+    content = random.Random(0).randbytes(16 * 2**20)
+    publish(site, "nomad", "9.9.9", content)
+    sha256 = release.published_sha256("nomad", "9.9.9")
+    site.failures, site.starts = [BREAKS_OFF] * 4, []
+    assert release.download("nomad", "9.9.9", sha256, tmp_path, print).read_bytes() == content
+    assert (len(site.starts), site.starts) == (5, sorted(set(site.starts)))
+
+
 @pytest.mark.parametrize("failure", [STALLS, SILENT])
 def test_a_stalled_download_is_tried_again(
     failure: int, site: FileSite, cache: Cache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    get = requests.get
+    get = requests.Session.get
 
-    def impatient(url: str, **how: Any) -> requests.Response:
+    def impatient(session: requests.Session, url: str, **how: Any) -> requests.Response:
         """Shorten the time-out of a request that the site will leave hanging."""
         left = len(site.failures)
         try:
-            return get(url, **{**how, "timeout": (60, 0.1 if left and site.failures[0] else 60)})
+            return get(session, url, **{**how, "timeout": (60, 0.1 if left and site.failures[0] else 60)})
         finally:
             eventually("the site's failure", lambda: not left or len(site.failures) < left)
 
-    monkeypatch.setattr(requests, "get", impatient)
-    monkeypatch.setattr(release, "_RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(requests.Session, "get", impatient)
+    monkeypatch.setattr(transfer, "_RETRY_SECONDS", 0.01)
     content = program("Nomad v9.9.9\n")
     publish(site, "nomad", "9.9.9", content)
     site.failures = [failure, 0, failure, 0, failure, failure]  # checksums, signature, zip
     assert get_agent("nomad", "9.9.9", cache=cache, progress=print).path.read_bytes() == content
     assert [Path(path).suffix for path in site.requests[-5:]] == [".sig", ".sig", ".zip", ".zip", ".zip"]
     site.failures = [failure] * 4
-    with pytest.raises(release.ReleaseUnavailable, match=r"stalled or broke off in 3 attempts .*timed out"):
+    with pytest.raises(release.ReleaseUnavailable, match=r"failed in 3 attempts in a row .*timed out"):
         release.published_sha256("nomad", "9.9.9")
 
 

@@ -65,7 +65,7 @@ def test_a_job_is_told_from_other_files(tmp_path: Path, name: str, data: bytes, 
     ],
     ids=lambda value: value[:16],
 )
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_a_job_is_found_by_its_top_level(tmp_path: Path, name: str, text: str, encoding: str) -> None:
     (tmp_path / name).write_text(text, encoding=encoding)
     assert is_job_file(tmp_path / name)

@@ -9,7 +9,6 @@ from typing import Any
 
 from nomad_testkit.files.private import replace_private
 from nomad_testkit.hcl.blocks import Block
-from nomad_testkit.hcl.syntax import read_text
 from nomad_testkit.provision.terraform.changes.holdings import forcing
 from nomad_testkit.provision.terraform.config.module_tree import source_files
 from nomad_testkit.provision.terraform.planned import UNKNOWN, Planned, values_at
@@ -54,7 +53,7 @@ def stop_ignoring(workspace: Workspace) -> None:
     """
     folders = {module.folder for module in workspace.modules().walk() if workspace.contains(module.folder)}
     for file in (file for folder in folders for file in source_files(folder)):
-        text = read_text(file).replace("\r\n", "\n")
+        text = file.read_text("utf-8-sig", errors="replace")
         if "ignore_changes" in text:
             with suppress(ValueError):  # `ignored_arguments` has not seen its blocks either
                 replace_private(file, _without_ignoring(Block.parse(text, file.name, is_json=file.suffix == ".json")))

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from nomad_testkit.hcl.blocks import Block
-from nomad_testkit.hcl.syntax import is_metadata, read_text, unquoted
+from nomad_testkit.hcl.syntax import is_metadata, unquoted
 
 GENERATED = "zzz_nomad_testkit_"
 """The prefix of the override files that a run writes; Terraform merges them in the order of their names."""
@@ -113,7 +113,7 @@ class Module:
 
     def _read_files(self) -> Module:
         for file in source_files(self.folder):
-            text = read_text(file).replace("\r\n", "\n")
+            text = file.read_text("utf-8-sig", errors="replace")
             try:
                 self.blocks += blocks_in(text, file.name)
             except ValueError as error:

@@ -13,7 +13,7 @@ from configurations import OUTPUTS, write
 
 from nomad_testkit import Example, substitutions
 from nomad_testkit.cli import main
-from nomad_testkit.errors import ExampleError, SettingsError
+from nomad_testkit.errors import ExampleError, SettingsError, TestkitError
 from nomad_testkit.examples.settings import chosen_example
 from nomad_testkit.provision.apply import Context
 from nomad_testkit.provision.terraform.deploy import prepare
@@ -262,10 +262,16 @@ def test_upstreams_outputs_lift_no_refusal(main: str, found: str, target: str, g
         given(main + OUTPUTS, target=target)
 
 
+def test_a_var_file_in_utf_16_is_refused_by_its_name(given: Preparing) -> None:
+    (file := given.folder / "wide.tfvars").write_text('a = "plum"', encoding="utf-16")
+    with pytest.raises(TestkitError, match=r"wide\.tfvars: expected text in UTF-8"):
+        given(variable("a"), var_file=[str(file)])
+
+
 def test_var_files_are_read_as_people_save_them_and_kept(given: Preparing, monkeypatch: pytest.MonkeyPatch) -> None:
     contents = {
         "z.tfvars": codecs.BOM_UTF8 + b'a = "z"\r\nb = "z"\r\nphrase = "plum-in-a-file"\r\nextra = 1\r\n',
-        "wide.txt": 'b = "wide"\r\nc = "wide"\r\n'.encode("utf-16"),
+        "wide.txt": 'b = "wide"\r\nc = "wide"\r\n'.encode(),
         "plain.tfvars": codecs.BOM_UTF8 + b'{"c": "json", "d": "json"}',
     }
     for name, content in contents.items():
