@@ -9,6 +9,7 @@ from pathlib import Path
 from unittest.mock import Mock
 from urllib.parse import urlsplit
 
+import host_commons
 import host_install
 import pytest
 from cryptography import x509
@@ -65,7 +66,7 @@ def test_this_machine_and_the_embedded_ec2_accept_it(url: str) -> None:
 
 
 def test_a_host_accepts_it(url: str, tmp_path: Path) -> None:
-    host = Mock(retry=lambda what, probe, *_, **__: probe())
+    host = Mock(clock=host_commons.Clock())
     host_install.download(f"{url}/nomad/index.json", tmp_path / "index.json", host)
     assert "9.9.9" in (tmp_path / "index.json").read_text()
 
