@@ -1,7 +1,5 @@
 """For runs in a checkout: a default, `pytester`, the scan of artifacts for secrets, and the least IAM policy."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A picture of the package: its layers as the import test states them, with what each folder says of itself."""
 
-from __future__ import annotations
-
 import ast
 import textwrap
 from html import escape

@@ -1,7 +1,5 @@
 """Sphinx's settings for ``tox -e docs``. The pages are written for the repository; this adds what a site needs."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

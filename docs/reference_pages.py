@@ -4,11 +4,10 @@ The pages are plain Markdown and are committed, so that they can be read in the 
 docs/reference/tables are not generated, because the code has their facts only as behaviour.
 """
 
-from __future__ import annotations
-
 import importlib
 import inspect
 import tomllib
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from importlib.resources import files
 from pathlib import Path
@@ -108,7 +107,7 @@ def write() -> None:
         if path.is_file() and path.name not in made:
             path.unlink()
     for name, text in made.items():
-        (FOLDER / name).write_text(text, encoding="utf-8")
+        (FOLDER / name).write_text(text)
 
 
 def commands(name: str = "nomad-testkit", command: click.Command = main) -> Iterator[tuple[str, click.Command]]:
@@ -165,7 +164,11 @@ def _fixtures() -> str:
     for name, fixture in fixtures().items():
         function: Callable[..., Any] = fixture.__wrapped__
         scope = str(fixture._fixture_function_marker.scope)
-        gives = str(inspect.signature(function).return_annotation).removeprefix("Iterator[").removesuffix("]")
+        gives = (
+            str(inspect.signature(function, annotation_format=Format.STRING).return_annotation)
+            .removeprefix("Iterator[")
+            .removesuffix("]")
+        )
         rows.append([f"`{name}`", scope, f"`{_cell(gives)}`", _cell(function.__doc__ or "")])
     return _page(
         "Fixtures",
@@ -371,7 +374,7 @@ def _index(made: Mapping[str, str]) -> str:
     def links(texts: Mapping[str, str]) -> str:
         return "\n".join(f"- [{text.splitlines()[0].removeprefix('# ')}]({name})" for name, text in texts.items())
 
-    tables = {f"{TABLES.name}/{path.name}": path.read_text(encoding="utf-8") for path in sorted(TABLES.glob("*.md"))}
+    tables = {f"{TABLES.name}/{path.name}": path.read_text() for path in sorted(TABLES.glob("*.md"))}
     return _page(
         "Reference",
         "## Generated from the code",

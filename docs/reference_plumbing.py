@@ -1,7 +1,5 @@
 """The members of public classes that only nomad_testkit itself uses. The reference omits them."""
 
-from __future__ import annotations
-
 from pkgutil import resolve_name
 
 from nomad_testkit.cluster.check import Check

@@ -1,7 +1,5 @@
 """The one table of the bundled suites and their modules, in the order in which a night lists them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 OWN_TESTS = "nomad_tests"

@@ -34,16 +34,13 @@
     └── HistoryError              the file with the history of runs cannot be used; names the remedy
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:  # nomad_testkit.setup imports this module on a Python that is too old, in order to say so
-    from typing import Self
+from typing import Any
+lazy import difflib
+lazy from typing import Self
 
 
 @dataclass(frozen=True)
@@ -461,8 +458,6 @@ def did_you_mean(name: object, names: Iterable[str]) -> str:
     >>> did_you_mean("num_server", ["num_servers", "ami_id"])
     '; did you mean num_servers?'
     """
-    import difflib  # only a run with a wrong name needs it
-
     known = sorted(names)
     close = difflib.get_close_matches(name, known, n=1) if isinstance(name, str) else []
     if not close and isinstance(name, str) and name:

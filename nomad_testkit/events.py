@@ -1,7 +1,5 @@
 """Events of clusters for listeners such as the report: checks, faults, steps, traffic, jobs, and the cluster's life."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 The teardown itself is in `deployment.teardown`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

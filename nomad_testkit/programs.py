@@ -3,8 +3,6 @@
 Like `setup`, which comes before anything is installed, it imports only the standard library, and runs with Python 3.9.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

@@ -4,8 +4,6 @@ Python runs a signal handler between any two calls. If it raises while `threadin
 stays held or is released twice: the process hangs, or fails with a RuntimeError. In a finalizer, the exception is lost.
 """
 
-from __future__ import annotations
-
 import _thread
 import signal
 import time

@@ -1,18 +1,14 @@
 """Make a fresh Debian or Ubuntu machine ready, then run a command: ``python3 -m nomad_testkit.setup tox``.
 
 It installs the system packages that are missing (and names them first), makes a virtual environment with tox in the
-cache folder, and becomes the command, with that environment first in PATH. Nothing newer than Python 3.9 is used, so
-that a Python that is too old gets a message and no traceback.
+cache folder, and becomes the command, with that environment first in PATH.
 """
-
-from __future__ import annotations
 
 import contextlib
 import fcntl
 import hashlib
 import importlib.util
 import os
-import platform
 import re
 import shutil
 import subprocess
@@ -24,7 +20,6 @@ from nomad_testkit.downloads.retries import run_download
 from nomad_testkit.errors import PreflightError, Requirement, TestkitError, near_miss
 from nomad_testkit.programs import NEEDED, NEEDED_WITH_GO, PACKAGES, find, missing, missing_machine, run
 
-OLDEST_PYTHON = (3, 11)
 TOX = ("tox>=4.60,<5", "tox-uv>=1.25", "packaging>=24", "platformdirs>=4.3", "requests>=2.32")
 """With pip, each of tox's environments takes most of a minute to make, with uv a few seconds. The others are what
 `start_preparation` imports."""
@@ -140,7 +135,7 @@ def install_packer() -> None:
         raise TestkitError(f"found {_PACKER}, which is not replaced; add {_PACKER.parent} to PATH, or remove that file")
     install_programs("gpgv", "/etc/ssl/certs/ca-certificates.crt")
     python = Path(sys.executable)
-    if sys.version_info[:2] < OLDEST_PYTHON or not all(map(importlib.util.find_spec, _DOWNLOADS_IMPORT)):
+    if not all(map(importlib.util.find_spec, _DOWNLOADS_IMPORT)):
         with alone() as tools:
             prepare_machine()
             python = tox_environment(tools) / "bin" / "python"
@@ -158,12 +153,7 @@ def install_packer() -> None:
 
 def prepare_machine() -> None:
     """Install what every embedded EC2 needs. Raise PreflightError with all that no package can give."""
-    lacking = missing_machine()
-    if sys.version_info[:2] < OLDEST_PYTHON:
-        oldest = ".".join(map(str, OLDEST_PYTHON))
-        what = f"Python {oldest} or newer, found {platform.python_version()}"
-        lacking.append(Requirement(what, "use Debian 12, Ubuntu 24.04 or newer, or run this with a newer python3"))
-    if lacking:
+    if lacking := missing_machine():
         raise PreflightError(lacking)
     programs = missing(*NEEDED, *(NEEDED_WITH_GO if find("go") else ()))
     packages = [program.package for program in programs if program.package]

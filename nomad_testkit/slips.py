@@ -1,7 +1,5 @@
 """Notice the slips with which a test tests nothing: an asserted check, and a fault or a job without `with`."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import linecache
@@ -11,10 +9,7 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from functools import lru_cache, wraps
 from types import FrameType
-from typing import Any, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
+from typing import Any
 
 
 def is_asserting(frame: FrameType, *, if_unknown: bool = True) -> bool:
@@ -70,7 +65,7 @@ def expect_entry(what: str, was_entered: Callable[[], bool], caller: FrameType) 
         _collectors[-1].append(Block(what, caller.f_code.co_filename, caller.f_lineno, was_entered))
 
 
-def with_block(function: Callable[P, Iterator[T]]) -> Callable[P, AbstractContextManager[T]]:
+def with_block[**P, T](function: Callable[P, Iterator[T]]) -> Callable[P, AbstractContextManager[T]]:
     """Do as `contextmanager`, and note each result as a block."""
     create = contextmanager(function)
 

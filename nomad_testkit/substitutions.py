@@ -1,15 +1,10 @@
 """What a run replaced or only simulated, and so did not test. Every verdict and report ends with these lines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import TestkitError, headline
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
+lazy from nomad_testkit.events import Progress
 
 HEADING = "substituted or only simulated, and so not tested"
 _OF_STAND_IN = "; to test the real image, give its disk's URL and checksum in nomad_sources"

@@ -1,7 +1,5 @@
 """Wait for a condition, never for a fixed time: deadlines, probes and the one waiting loop."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 import logging
@@ -14,15 +12,13 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass, field
-from typing import Any, Generic, ParamSpec, TypeVar, overload
+from typing import Any, overload
 
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
 from nomad_testkit.slips import is_asserting
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
-P = ParamSpec("P")
 Clock = Callable[[], float]
 DEFAULT_WITHIN = 60.0
 REMINDER_SECONDS = 10.0
@@ -30,7 +26,7 @@ REMINDER_SECONDS = 10.0
 
 
 @dataclass(frozen=True, slots=True)
-class Ok(Generic[T]):
+class Ok[T]:
     """The condition holds; `value` is what the wait returns."""
 
     value: T
@@ -82,7 +78,7 @@ class Broken(_Negative):
     """Why, as a value; the error of the wait has it."""
 
 
-def as_verdict(answer: T) -> T:
+def as_verdict[T](answer: T) -> T:
     """Return an answer as `Check.verdict` does: a Pending or a Broken as a copy that is false."""
     if not isinstance(answer, _Negative):
         return answer
@@ -91,7 +87,7 @@ def as_verdict(answer: T) -> T:
     return verdict
 
 
-def either(problem: Pending | Broken | None, otherwise: T) -> Pending | Broken | T:
+def either[T](problem: Pending | Broken | None, otherwise: T) -> Pending | Broken | T:
     """Return a problem if there is one. ``or`` would drop one that `Check.verdict` has returned.
 
     >>> either(Pending("no leader"), Ok("fine"))
@@ -156,7 +152,7 @@ class Deadline:
 
 
 @overload
-def wait_until(
+def wait_until[T](
     what: str,
     probe: Callable[[], Ok[T] | Pending | Broken],
     *,
@@ -169,7 +165,7 @@ def wait_until(
     on_pending: Callable[[str], None] | None = ...,
 ) -> T: ...
 @overload
-def wait_until(
+def wait_until[T](
     what: str,
     probe: Callable[[], T | None],
     *,
@@ -250,7 +246,7 @@ def wait_until(
         interval = max(interval, min(interval * 1.5, longest))
 
 
-def pending_on(
+def pending_on[**P, T](
     *errors: type[Exception], when: Callable[[Any], bool] = lambda error: True
 ) -> Callable[[Callable[P, T]], Callable[P, T | Pending]]:
     """Decorate a probe, so that it returns Pending for these errors. It still raises one for which `when` is false."""
@@ -292,7 +288,7 @@ def repeating(work: Callable[[], object], interval: float, name: str) -> Iterato
 
 
 @contextmanager
-def in_background(work: Callable[[Deadline], T], name: str) -> Iterator[Future[T]]:
+def in_background[T](work: Callable[[Deadline], T], name: str) -> Iterator[Future[T]]:
     """Call `work` in a thread. Its deadline passes at the end of the block, which then waits for it to return."""
     future, over = Future[T](), threading.Event()
     limit = Deadline(sys.float_info.max, lambda: math.inf if over.is_set() else time.monotonic())
@@ -312,7 +308,7 @@ def in_background(work: Callable[[Deadline], T], name: str) -> Iterator[Future[T
         thread.join()
 
 
-def in_this_context(function: Callable[P, T]) -> Callable[P, T]:
+def in_this_context[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Wrap a function for other threads, which do not inherit the caller's context variables."""
     context = copy_context()
     return lambda *args, **kwargs: context.copy().run(function, *args, **kwargs)

@@ -1,7 +1,5 @@
 """Shorten lists and texts for messages, and count things in them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 

@@ -1,7 +1,5 @@
 """How to reach one host: its shell, and its agents' APIs, directly or through that shell."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import threading
@@ -9,17 +7,15 @@ import time
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.agents.credentials import Credentials
 from nomad_testkit.agents.inventory import Inventory
 from nomad_testkit.errors import HostError
 from nomad_testkit.ssh import DIAL_PATIENCE, NoSsh, SshConnection
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.consul import ConsulClient
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.consul import ConsulClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 DIRECT, SHELL = "direct", "shell"
 _SURVEY_INTERVAL = 3.0

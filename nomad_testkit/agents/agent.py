@@ -1,7 +1,5 @@
 """The two agents: what is known of one on a host, and its status in a gossip pool."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """What an agent's configuration says of its role, and of how it protects its API with ACLs and TLS."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 The agents read HCL 1 and JSON, which python-hcl2 does not; one small grammar covers both.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

@@ -1,18 +1,14 @@
 """The credentials for the APIs of one cluster's agents: CA, certificate and tokens."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.modules import ports
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.agent import AgentName
-    from nomad_testkit.agents.clients.consul import ConsulClient
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.agent import AgentName
+lazy from nomad_testkit.agents.clients.consul import ConsulClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 CONSUL_HTTP_PORT, CONSUL_HTTPS_PORT, NOMAD_HTTP_PORT = ports.CONSUL_HTTP, ports.CONSUL_HTTPS, ports.NOMAD_HTTP
 
@@ -64,14 +60,10 @@ class Credentials:
 
     def consul(self, address: str, *, port: int = 0, **how: Any) -> ConsulClient:
         """Create a client of a Consul agent; `how` may contain its `timeout`, and `dial`."""
-        from nomad_testkit.agents.clients.consul import ConsulClient
-
         return ConsulClient(self.consul_url(address, port), self.consul_token, **self._options("consul"), **how)
 
     def nomad(self, address: str, *, port: int = 0, **how: Any) -> NomadClient:
         """Create a client of a Nomad agent; `how` as for `consul`."""
-        from nomad_testkit.agents.clients.nomad import NomadClient
-
         return NomadClient(self.nomad_url(address, port), self.nomad_token, **self._options("nomad"), **how)
 
     def _options(self, agent: AgentName) -> dict[str, Any]:

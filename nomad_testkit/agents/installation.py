@@ -3,8 +3,6 @@
 No path is guessed: those of a running agent are in /proc, those of a stopped one in its unit. The host needs no Python.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import posixpath
 import re

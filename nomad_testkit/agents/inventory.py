@@ -1,20 +1,16 @@
 """The agents on one host: what the host says of their installation, and what they say of themselves."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import fields, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.agent import Agent, AgentName, healthy_drivers, node_name
 from nomad_testkit.agents.installation import survey
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.ssh import COMMAND_TIMEOUT, SshConnection
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.session import AgentClient
+lazy from nomad_testkit.agents.clients.session import AgentClient
 
 _OF_PROCESS = ("unit", "enabled", "pid", "http_port", "https_port")
 """Facts that a survey replaces even by nothing."""

@@ -1,7 +1,5 @@
 """Time spans, as the agents and their units report them."""
 
-from __future__ import annotations
-
 import re
 
 

@@ -1,7 +1,5 @@
 """Build an AMI with Packer for one run, and launch one instance of it; both are deleted at the end of the run."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """With cached releases, get each version of Consul and Nomad at the moment when a build downloads it."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

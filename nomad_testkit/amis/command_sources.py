@@ -1,9 +1,5 @@
 """Give the command of `cloud run` the source AMIs that a night's build gets."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from nomad_testkit import substitutions
 from nomad_testkit.amis.held_requests import HeldRequests
 from nomad_testkit.amis.sources import answer_source, imported_for
@@ -15,11 +11,9 @@ from nomad_testkit.errors import TestkitError, full_message
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.embedded.source_images import Answers, name_for
 from nomad_testkit.targets.embedded.stand_in_image import mapped_image
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.handle import EmbeddedEc2
-    from nomad_testkit.events import Progress
-    from nomad_testkit.settings import Settings
+lazy from nomad_testkit.ec2.handle import EmbeddedEc2
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.settings import Settings
 
 _UPSTREAM = "562637147889"
 """The owner of the public AMIs that the examples of terraform-aws-nomad and terraform-aws-consul look up."""

@@ -1,7 +1,5 @@
 """Compare two AMIs: launch an instance of each, and terminate both afterwards."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace

@@ -1,19 +1,14 @@
 """Store an AMI that was built in an embedded EC2 on this machine, so that it outlives that cloud."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.substituted import store_substitutions, stored_substitutions
 from nomad_testkit.runs.tags import EXPIRES_TAG, RUN_TAG
 from nomad_testkit.targets.embedded import imported
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 _ATTRIBUTES = ("Description", "CreationDate", "RootDeviceName", "ImdsSupport", "BootMode", "BlockDeviceMappings")
 

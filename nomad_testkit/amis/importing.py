@@ -1,21 +1,16 @@
 """Import an image from a disk, an archive or a folder, for every embedded EC2 of this machine."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit import setup
 from nomad_testkit.downloads.source_images.catalogue import launch_attributes
 from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.errors import NEEDS_ROOT, TestkitError, UsageError
 from nomad_testkit.targets.embedded.imported import NAME, USER, ImportedImage, require_free, unpack_and_store
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
+lazy from nomad_testkit.events import Progress
 
 
 def import_image(source: Path, *, name: str, owner: str = "", user: str = "admin", progress: Progress) -> ImportedImage:

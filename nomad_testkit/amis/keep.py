@@ -4,8 +4,6 @@ Tags on an AMI are the only record, so a machine needs no state besides the AMIs
 embedded target they are stored in the state folder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 A directory counts even where its files do not: a service that logs into one may not start without it.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import PurePosixPath
 

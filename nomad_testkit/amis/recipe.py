@@ -1,7 +1,5 @@
 """How the project's AMI is built."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

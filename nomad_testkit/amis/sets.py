@@ -1,7 +1,5 @@
 """An AMI for each role: what the templates call their AMIs, and whether a configuration has a place for each."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

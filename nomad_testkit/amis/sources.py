@@ -1,12 +1,9 @@
 """Give a Packer build on the embedded EC2 its source AMI and its agents, at the moment when it asks for them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from nomad_testkit import substitutions
 from nomad_testkit.amis.cached_releases import CachedReleases
@@ -21,11 +18,9 @@ from nomad_testkit.targets.embedded import imported
 from nomad_testkit.targets.embedded.source_images import BASE_SYSTEM, Answers, name_for
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.targets.embedded.vendor_images import stored
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.settings import Settings
-    from nomad_testkit.targets.base import Target
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.settings import Settings
+lazy from nomad_testkit.targets.base import Target
 
 
 @dataclass(frozen=True)

@@ -1,7 +1,5 @@
 """Pack a text into an AMI's tags, whose values have at most 256 characters."""
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Iterable, Mapping
@@ -23,5 +21,5 @@ def unpacked(tags: Iterable[Mapping[str, Any]]) -> str:
     parts = sorted((tag["Key"], tag.get("Value", "")) for tag in tags if tag["Key"].startswith(_PREFIX))
     try:
         return zlib.decompress(base64.b64decode("".join(value for _, value in parts))).decode()
-    except (ValueError, zlib.error):
+    except ValueError, zlib.error:
         return ""

@@ -5,8 +5,6 @@ end a night deletes its AMIs that have a secret. `sweep`, which precedes the pac
 that were not inspected, however their night has ended.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress

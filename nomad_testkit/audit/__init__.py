@@ -4,21 +4,16 @@
 ...     print(finding.severity, finding.rule, finding.hosts, finding.found)
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
 from nomad_testkit.audit.facts import AgentFacts, ClusterFacts, HostFacts
 from nomad_testkit.audit.findings import Finding, Report, without_sizes
 from nomad_testkit.audit.judge import judge
 from nomad_testkit.audit.observe import observe, observe_image
 from nomad_testkit.audit.rule import NotChecked, Rule, registered, rule
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.targets.base import Target
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.targets.base import Target
 
 __all__ = [
     "AgentFacts",

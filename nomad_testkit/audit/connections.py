@@ -1,7 +1,5 @@
 """The connections that agents and jobs need between hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A reading of a host's firewall rules. It explains a probe, or raises a suspicion; by itself it proves nothing."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterator

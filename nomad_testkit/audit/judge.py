@@ -1,7 +1,5 @@
 """Apply rules to facts, and merge what they find into one finding per cause."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import traceback

@@ -1,14 +1,12 @@
 """Observe a cluster for an audit: first the agents' APIs, then one script on each host."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import asdict, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, cast
 
 from nomad_testkit.agents.agent import Agent, AgentName
 from nomad_testkit.agents.installation import SCRIPT, parse
@@ -24,13 +22,9 @@ from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
 from nomad_testkit.files.scripts import sections
 from nomad_testkit.targets.base import as_target
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.consul import ConsulClient
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
-
-T = TypeVar("T")
+lazy from nomad_testkit.agents.clients.consul import ConsulClient
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
 
 PEERS, AUTOPILOT, TOKENS = "/v1/status/peers", "/v1/operator/autopilot/configuration", "/v1/acl/tokens"
 ANONYMOUS, RAFT = "/v1/acl/policy/anonymous", "/v1/operator/raft/configuration"
@@ -84,7 +78,7 @@ def observe_image(host: Host) -> ClusterFacts:
     return ClusterFacts([facts], facts.cloud)
 
 
-def _attempt(look: Callable[[], T]) -> T | NotChecked:
+def _attempt[T](look: Callable[[], T]) -> T | NotChecked:
     try:
         return look()
     except NeedsAccess as error:

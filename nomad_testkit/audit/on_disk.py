@@ -1,7 +1,5 @@
 """The configuration that an agent would load at its next start."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

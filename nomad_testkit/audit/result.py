@@ -1,7 +1,5 @@
 """An audit's report after the project's waivers, as the command, the tests and their reports show it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from datetime import date

@@ -1,7 +1,5 @@
 """A rule: one function that judges facts, with its id, severity, reason and remedy."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 It prints no secret, and writes only a temporary file, which supplies an agent's command line options to the validator.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The certificates that an agent presents, which may be older than its files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from nomad_testkit.audit.facts import AgentFacts

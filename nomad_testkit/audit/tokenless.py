@@ -1,18 +1,14 @@
 """What Consul allows a request without a token. The agent's own authorizer decides; nothing is written."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import batched
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.configuration import values_in
 from nomad_testkit.errors import AgentApiError
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.consul import ConsulClient
+lazy from nomad_testkit.agents.clients.consul import ConsulClient
 
 ANONYMOUS_ID = "00000000-0000-0000-0000-000000000002"
 _ANONYMOUS_SECRET = "anonymous"  # noqa: S105 (the same in every cluster)

@@ -1,7 +1,5 @@
 """The fields of a difference, which its sentence is made of."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Compare two records: what is lost, what else differs, and what could not be compared."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """One fact that differs between two records: in words, as a result, and as an error."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass

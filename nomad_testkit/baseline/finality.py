@@ -1,7 +1,5 @@
 """Which losses no further wait can undo."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 
@@ -28,7 +26,7 @@ def is_final(loss: Difference, hosts: Sequence[Host]) -> bool:
             return all(map(has_booted, own))
         if kind == UNITS and _UNIT_NAME.fullmatch(loss.key):
             return all(has_booted(host) and _has_no_unit(host, loss.key) for host in own)
-    except (HostError, NeedsAccess):
+    except HostError, NeedsAccess:
         return False
     return False
 

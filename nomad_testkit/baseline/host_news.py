@@ -1,7 +1,5 @@
 """Decide from a plan or a comparison whether hosts get anything new, or lose a grant. If in doubt, they do."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Decide whether a finding of the audit is one that an earlier audit had, by its rule, severity and subjects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace

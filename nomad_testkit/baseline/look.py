@@ -1,13 +1,11 @@
 """One look at one host: everything that a record has of it, but for the audit."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.configuration import read_files
 from nomad_testkit.baseline import wording
@@ -34,11 +32,9 @@ from nomad_testkit.cluster.log_lines import from_journal, messages
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess, headline
 from nomad_testkit.files.scripts import sections
 from nomad_testkit.redaction import redact
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.agent import Agent, AgentName
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.agents.agent import Agent, AgentName
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
 
 USER_DATA = "user data"
 _OF_THE_SHELL = (UNITS, LIMITS, PORTS, ROUTES, FIREWALL, HOST, TASK, ERRORS, WARNINGS)

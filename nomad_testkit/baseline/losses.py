@@ -1,7 +1,5 @@
 """The rules that say which difference between two records is a loss. They know kinds of facts, and no single case."""
 
-from __future__ import annotations
-
 from http import HTTPStatus
 
 from nomad_testkit.baseline.changed_fact import ChangedFact

@@ -1,7 +1,5 @@
 """Make the facts of a group from several looks at each of its hosts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,13 +1,10 @@
 """Observe a running cluster until its record is complete, or until it shows no loss."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from typing import TYPE_CHECKING
 
 from nomad_testkit import substitutions
 from nomad_testkit.audit import Report, audit
@@ -44,12 +41,10 @@ from nomad_testkit.jobs.probes import Probe
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 from nomad_testkit.words import short_list
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.agent import AgentName
-    from nomad_testkit.audit.waivers import Waiver
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.agents.agent import AgentName
+lazy from nomad_testkit.audit.waivers import Waiver
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
 
 LOSS_SECONDS = 60.0
 """How long a loss has to last if the fact may only be late, as with a driver that is not yet detected."""

@@ -1,7 +1,5 @@
 """How a record names a value that the cloud has chosen: by its kind, and by the resource that has it."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv4Network, IPv6Network, ip_network
 from typing import NamedTuple

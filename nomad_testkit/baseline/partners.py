@@ -1,7 +1,5 @@
 """Pair the groups of two records. A group is its Terraform address; its name may change when another is added."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 

@@ -1,23 +1,12 @@
-"""A record of how a cluster behaved, and its file."""
+"""A record of how a cluster behaved."""
 
-from __future__ import annotations
-
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
-from nomad_testkit.baseline.migration import migrated
-from nomad_testkit.errors import TestkitError, UsageError, os_errors_as
-from nomad_testkit.files.formats import numbered, require_format
-from nomad_testkit.files.ownership import replace_user_file
-from nomad_testkit.files.private import private_folder
 from nomad_testkit.results.result import FAILED, PASSED, WARNED, Result
 from nomad_testkit.results.subject import Subject
-
-if TYPE_CHECKING:
-    from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.examples.example import Example
 
 Value = str | int | float | bool | list[str] | None
 Facts = Mapping[str, Value]
@@ -59,8 +48,6 @@ TERRAFORM = "Terraform"
 """The example in the record of any Terraform configuration."""
 THE_AMI = "the AMI"
 """Begins the group of a difference between two AMIs."""
-_LARGEST = 16 << 20
-"""The bytes of a file. A group of hosts takes some 40 KiB."""
 
 
 def kind_of(section: str) -> str:
@@ -195,7 +182,6 @@ class Record:
     @classmethod
     def from_description(cls, facts: Mapping[str, Any]) -> Record:
         """Read the result of `describe`. Raise KeyError, TypeError, ValueError or AttributeError."""
-        facts = migrated(facts)
         groups = _groups(facts["groups"])
         views = {name: _groups(view) for name, view in facts.get("views", {}).items()}
         names_owners = CLOUD not in views
@@ -246,42 +232,3 @@ def _facts(section: str, stored: Mapping[str, Any]) -> Facts:
         if any(isinstance(item, list | dict) for item in items):
             raise ValueError(f"a nested value in the section {section!r}")
     return dict(stored)
-
-
-def _load(file: Path) -> Any:
-    with file.open("rb") as opened:
-        content = opened.read(_LARGEST + 1)
-    if len(content) > _LARGEST:
-        raise ValueError(f"more than {_LARGEST >> 20} MiB")
-    try:
-        return json.loads(content)
-    except RecursionError:
-        raise ValueError("lists or objects that are nested too deeply") from None
-
-
-def read_file(file: Path) -> dict[str, Any]:
-    """Return the content of a record's file. Raise UsageError."""
-    try:
-        facts: dict[str, Any] = _load(file)
-        require_format(file, facts, error=UsageError)
-        Record.from_description(facts)
-    except OSError as error:
-        raise UsageError(f"the baseline {file} cannot be read: {error.strerror}") from error
-    except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
-        found = f"no {error}" if isinstance(error, KeyError) else str(error)
-        raise UsageError(
-            f"{file}: expected a baseline that nomad_testkit wrote, found {found}; restore or delete it"
-        ) from error
-    return facts
-
-
-def read_record(file: Path) -> Record:
-    """Read a record. Raise UsageError."""
-    return Record.from_description(read_file(file))
-
-
-def write_record(record: Record, file: Path, **more: Any) -> None:
-    """Write a record with `more` facts, whole or not at all. Raise TestkitError."""
-    with os_errors_as(TestkitError, f"the baseline cannot be written to {file}"):
-        private_folder(file.parent)
-        replace_user_file(file, json.dumps(numbered({**more, **record.describe()}), indent=1) + "\n")

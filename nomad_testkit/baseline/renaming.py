@@ -1,7 +1,5 @@
 """Give an earlier record's facts the names that they have today, so that a new name is no loss."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import replace

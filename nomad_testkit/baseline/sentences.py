@@ -1,7 +1,5 @@
 """Tell a difference in plain English. Acceptances match a result's subject and values, and never these words."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

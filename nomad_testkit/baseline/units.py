@@ -1,7 +1,5 @@
 """The units of the numbers that agents and systemd report without one."""
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.baseline.record import CONFIG, LIMITS, Value, kind_of

@@ -1,7 +1,5 @@
 """Make what one deployment reports comparable with another, and keep secrets out of it."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable
@@ -125,3 +123,8 @@ def in_words(value: Value) -> str:
     if isinstance(value, str) and value.startswith("(hidden"):
         return "set"
     return "empty" if value in (None, "") else str(value)
+
+
+def message_key(template: str) -> str:
+    """Return the checksum that stands for an agent's message, since any word of it may be a secret; a key stays."""
+    return template if re.fullmatch(r"message [0-9a-f]{4}", template) else f"message {checksum(template, 4)}"

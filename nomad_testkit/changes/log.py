@@ -4,8 +4,6 @@ Consul does not record when a check last ran, and the hosts' clocks need not agr
 than an action only once enough time has passed. All times are on this machine's monotonic clock.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time
@@ -14,11 +12,9 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from nomad_testkit.changes.outages import Outage
-
-T = TypeVar("T")
 
 _is_acting: ContextVar[bool] = ContextVar("is_acting", default=True)
 
@@ -35,7 +31,7 @@ class _Job(Protocol):
     def namespace(self) -> str: ...
 
 
-def changes_hosts(operation: T) -> T:
+def changes_hosts[T](operation: T) -> T:
     """Mark a function or class, so that a test whose code refers to it has the cluster to itself from its start."""
     operation._changes_hosts = True  # type: ignore[attr-defined]
     return operation

@@ -1,7 +1,5 @@
 """Which agents the lasting faults have cut off from their servers."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The addresses that the agents advertise, compared with their instances: other agents use no other address."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar

@@ -1,7 +1,5 @@
 """Whether Consul's servers accept the writes that an agent makes for itself. Only its log tells; no API does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from itertools import takewhile

@@ -1,7 +1,5 @@
 """Nomad's allocations: their state, what went wrong in them, and whether Nomad will replace a failed one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -1,17 +1,13 @@
 """How much a job asks for of a resource that no client has enough of, and how much the clients have left."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.demands import Client, ready_clients
 from nomad_testkit.words import limited
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 _REMEDY = "a larger instance type has more; on the embedded target, --nomad-unlimited lifts the limits"
 _NAMED = 3

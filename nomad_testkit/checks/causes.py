@@ -1,14 +1,12 @@
 """Causes and remedies that Nomad's API does not report: a client's log, a renamed job, and the kind of cluster."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState, job_state
@@ -20,12 +18,10 @@ from nomad_testkit.jobs.demands import Client, driver_fault
 from nomad_testkit.jobs.refusals import DENIED, DEPENDENCY, Refusal, refusal_in
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.cluster.check import ClusterView
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.cluster.check import ClusterView
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.jobs.job import Job
 
 DOCKER_EXAMPLE = "nomad-consul-docker-cluster"
 _LIMITS = {

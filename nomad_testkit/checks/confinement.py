@@ -1,7 +1,5 @@
 """What confines a Nomad client, and with it the tasks that it starts: its umask, and the sandbox of its unit."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from contextlib import suppress

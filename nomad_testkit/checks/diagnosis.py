@@ -1,11 +1,9 @@
 """What the checks that every cluster has to pass say together, such as why one does not become ready."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.checks import CHECKS
 from nomad_testkit.checks.entry import EntryAnswers
@@ -13,9 +11,7 @@ from nomad_testkit.cluster.check import Check, NotLookedAt, Verdict, brief, is_s
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.examples.roles import AgentCounts
 from nomad_testkit.wait import Broken, Pending
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 logger = logging.getLogger(__name__)
 

@@ -1,7 +1,5 @@
 """The task drivers of clients that should be alike. Nomad calls a client ready also if its Docker is dead."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import ClassVar

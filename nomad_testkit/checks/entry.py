@@ -1,7 +1,5 @@
 """The addresses through which a connected cluster's users reach it, such as a load balancer in NOMAD_ADDR."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import closing
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Nomad's evaluations of a job, and the task groups that the scheduler found no node for."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

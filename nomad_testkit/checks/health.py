@@ -1,7 +1,5 @@
 """The health of the servers according to autopilot and gossip, asked on every server."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any

@@ -1,13 +1,11 @@
 """What a host has to have again after a reboot, and what its successor has to have too."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.agents.inventory import facts_of
@@ -17,9 +15,7 @@ from nomad_testkit.cluster.container_units import excuse, is_container, needs_a_
 from nomad_testkit.cluster.host import Host, properties_of_units
 from nomad_testkit.cluster.responses import agents_on
 from nomad_testkit.errors import AgentApiError
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 _IDENTITY = ("datacenter", "region", "server", "client", "node_id", "node_name", "address", "data_dir", "version")
 _FINGERPRINTS = {"consul.version": "Consul", "vault.version": "Vault"}

@@ -1,7 +1,5 @@
 """The identity of the agents: hosts of one AMI may have been born with the same node id."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

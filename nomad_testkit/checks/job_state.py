@@ -4,15 +4,13 @@ Nomad reports nothing about a client that a system job does not fit, so a broken
 Its scheduler is therefore asked about such clients, with plans that change nothing (POST /v1/job/:id/plan).
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.allocations import ParsedAllocation, will_replace
@@ -34,10 +32,7 @@ from nomad_testkit.jobs.demands import (
 )
 from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.jobs.job import Job
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
-
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 Goal = Literal["running", "complete"]
 Json = dict[str, Any]

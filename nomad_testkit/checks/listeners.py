@@ -1,12 +1,10 @@
 """Why a port of an allocation refuses connections: mistakes in its job, and what its tasks listen on."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.installation import kernel_address
 from nomad_testkit.checks.per_agent import own_hosts
@@ -14,11 +12,9 @@ from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.files.scripts import script
 from nomad_testkit.jobs.ports import Port, ports_of
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.cluster.check import ClusterView
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.cluster.check import ClusterView
+lazy from nomad_testkit.cluster.host import Host
 
 Json = Mapping[str, Any]
 

@@ -1,7 +1,5 @@
 """The client nodes, as every Nomad server lists them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

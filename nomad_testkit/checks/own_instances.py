@@ -1,7 +1,5 @@
 """Which instances of a service belong to the test's jobs, and whether they show its last changes yet."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

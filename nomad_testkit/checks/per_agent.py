@@ -1,12 +1,9 @@
 """The base of checks that look at Consul's and at Nomad's servers in the same way."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, TypeVar
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.check import (
@@ -15,15 +12,12 @@ from nomad_testkit.cluster.check import (
     ClusterView,
     HostRef,
     NotLookedAt,
-    T,
     Verdict,
     observed_or_not,
     seen_in,
 )
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.wait import Broken, Ok, Pending, causes_in
-
-ViewT = TypeVar("ViewT")
 
 
 def servers_of(cluster: ClusterView, agent: AgentName) -> Sequence[Host]:
@@ -79,7 +73,7 @@ def all_of(verdicts: Sequence[Verdict | NotLookedAt]) -> Verdict:
 
 
 @dataclass(frozen=True, slots=True)
-class AgentView(Generic[T]):
+class AgentView[T]:
     """What each server of one agent answers, and the hosts that its answer should name."""
 
     agent: AgentName
@@ -89,7 +83,7 @@ class AgentView(Generic[T]):
     """The names of the servers that need no vote."""
 
 
-class PerAgentCheck(Check[tuple[ViewT, ...]], Generic[ViewT]):
+class PerAgentCheck[ViewT](Check[tuple[ViewT, ...]]):
     """An expectation that each of the `agents` has to meet, if the cluster's example has this agent."""
 
     agents: tuple[AgentName, ...] = AGENTS

@@ -1,7 +1,5 @@
 """Why the scheduler could not place a job: Nomad's own reasons, with hints for common causes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from nomad_testkit.agents.clients.references import meant_attributes

@@ -1,7 +1,5 @@
 """Choose clients for probe tasks, launch the tasks there, and tell how far each has got."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Raft as each server sees it: the peers, one leader, no split, and the same bootstrap_expect everywhere."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """A service as its callers see it. Its health checks run on its own host, so they pass behind any firewall."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -21,6 +19,9 @@ from nomad_testkit.errors import NeedsAccess
 from nomad_testkit.modules.ports import Port
 from nomad_testkit.wait import Ok, Pending, either
 from nomad_testkit.words import limited
+lazy from nomad_testkit.cluster.missing_rules import Party, dropped_by, missing_rule, network_acls, security_groups
+lazy from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
+lazy from nomad_testkit.targets.base import find_instances
 
 logger = logging.getLogger(__name__)
 
@@ -122,10 +123,6 @@ class CloudRules:
         """Whether there is an EC2 API, and it has responded."""
         if unmet(cluster, "ec2"):
             return
-        # Slow imports, which most checks do without.
-        from nomad_testkit.cluster.missing_rules import Party, network_acls, security_groups
-        from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
-        from nomad_testkit.targets.base import find_instances
 
         ec2 = cluster.target.client("ec2")
         self._acls: Mapping[str, Mapping[str, Any]] = {}
@@ -142,7 +139,6 @@ class CloudRules:
         """Describe the rule that keeps one host from a TCP port of another; empty if none is known."""
         if not self.known:
             return ""
-        from nomad_testkit.cluster.missing_rules import dropped_by, missing_rule
 
         way = (self._parties[caller], self._parties[home], Port("tcp", number, "job"))
         return missing_rule(self._groups, *way) or dropped_by(self._acls, *way) or ""

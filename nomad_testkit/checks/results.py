@@ -1,18 +1,14 @@
 """The results of a round of checks as JSON: `check --json` writes them, and `check --against` reads them later."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.files.formats import require_format
-
-if TYPE_CHECKING:
-    from nomad_testkit.checks.diagnosis import Judged
+lazy from nomad_testkit.checks.diagnosis import Judged
 
 NOT_LOOKED_AT = "not looked at"
 VERDICTS = ("ok", "pending", "broken", NOT_LOOKED_AT)

@@ -1,15 +1,10 @@
 """Repeat a request while an agent or a host does not respond."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TypeVar
 
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.errors import AgentApiError, HostError, WaitTimeout
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
-
-T = TypeVar("T")
 
 START_SECONDS = 60.0
 """Seconds for agents that are starting, as after a fault, to answer and elect a leader."""
@@ -17,7 +12,7 @@ PATIENCE = 60.0
 """Seconds for which a host or an agent on a busy machine may fail to respond."""
 
 
-def once_started(request: Callable[[], T]) -> T:
+def once_started[T](request: Callable[[], T]) -> T:
     """Retry a read while agents do not answer, for START_SECONDS at most. Raises its last error."""
     deadline = Deadline.after(START_SECONDS)
 
@@ -29,7 +24,7 @@ def once_started(request: Callable[[], T]) -> T:
     return wait_until("the agents to answer", probe, deadline=deadline)
 
 
-def settled(look: Callable[[], T | Pending], within: float | Deadline = PATIENCE) -> T | Pending:
+def settled[T](look: Callable[[], T | Pending], within: float | Deadline = PATIENCE) -> T | Pending:
     """Call `look` until it returns anything but Pending, or else return the last Pending. No response is Pending."""
     last = Pending("")
 

@@ -1,7 +1,5 @@
 """Whether a job is placed, runs, is spread over the clients, or has completed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

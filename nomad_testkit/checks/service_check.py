@@ -1,11 +1,8 @@
 """The base of the checks that expect a service to work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TypeVar
 
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.scheduling import why_no_place
@@ -15,12 +12,10 @@ from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.wait import Pending
 
-ObservationT = TypeVar("ObservationT")
-
 _OF_AGENTS = ("consul", "nomad", "nomad-client")
 
 
-class ServiceCheck(Check[ObservationT]):
+class ServiceCheck[ObservationT](Check[ObservationT]):
     """An expectation of a service, which the test's jobs may register."""
 
     service: str

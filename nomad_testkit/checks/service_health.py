@@ -1,24 +1,20 @@
 """The instances of a service with the results of their checks, whether Consul or Nomad has registered them."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.agents.time_spans import seconds
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.cluster.check import ClusterView
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.cluster.check import ClusterView
 
 Json = Mapping[str, Any]
 AgentChecks = Callable[[], Mapping[str, Json]]

@@ -1,7 +1,5 @@
 """One of the test's jobs as Nomad has it, and what keeps its instances of a service from being evidence."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto

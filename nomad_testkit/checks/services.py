@@ -1,11 +1,9 @@
 """A job's service, in Consul or in Nomad itself: healthy, resolvable, and gone once the job has stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import Any, Literal, Self
 from urllib.parse import urlsplit
 
 from nomad_testkit.agents.clients.nomad import NomadClient
@@ -31,10 +29,8 @@ from nomad_testkit.cluster.check import (
 from nomad_testkit.cluster.host import CONSUL_DNS_PORT, Host
 from nomad_testkit.errors import AgentApiError, NeedsAccess
 from nomad_testkit.wait import Broken, Ok, Pending, either
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.dns import DnsAnswer
-
+lazy from nomad_testkit.agents.clients import dns
+lazy from nomad_testkit.agents.clients.dns import DnsAnswer
 
 _NEEDS = "Consul's DNS port"
 _ANY = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - read from a configuration, not bound
@@ -330,8 +326,6 @@ class ConsulDns:
 
     def ask(self, service: str, kind: Literal["A", "AAAA", "SRV"] = "A", *, tcp: bool = False) -> DnsAnswer:
         """Look a service up. Raises AgentApiError, and NeedsAccess if only a shell on the host would tell."""
-        from nomad_testkit.agents.clients import dns
-
         if self.direct:
             with suppress(AgentApiError):  # a security group may close the port to this machine
                 return dns.ask(self.host.address, self.port, self.name(service), kind, tcp=tcp)

@@ -1,7 +1,5 @@
 """Which agents run on which hosts: Consul's servers and clients, and separate servers for Consul and Nomad."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The agents' systemd units on the hosts: a failed unit ends a wait at once, and a flapping one does not pass."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from weakref import WeakKeyDictionary

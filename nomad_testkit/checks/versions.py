@@ -1,7 +1,5 @@
 """The versions of the agents that run on the hosts."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from nomad_testkit.agents.agent import AgentName

@@ -1,7 +1,5 @@
 """The command line: a verb is a module of its name, which registers its command on the group."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 import platform

@@ -1,7 +1,5 @@
 """Accept failures of a night, in files of the repository."""
 
-from __future__ import annotations
-
 import os
 from datetime import datetime
 from pathlib import Path
@@ -13,6 +11,9 @@ from nomad_testkit.cli.options import not_empty
 from nomad_testkit.errors import UsageError
 from nomad_testkit.settings import table
 from nomad_testkit.settings.ini_files import IniFiles
+lazy from nomad_testkit.nightly.accepting import chosen_failures
+lazy from nomad_testkit.results.acceptances import utc_today
+lazy from nomad_testkit.results.accepted_file import FOLDER, accepted_file, add_accepted
 
 
 @main.command(short_help="Accept a night's failures, each with its value.")
@@ -41,10 +42,6 @@ def accept(
     A night prints each failure's ID. An acceptance covers that subject with the items that the night found, and nothing
     worse. A failed build, or a cluster that does not form, cannot be accepted.
     """
-    from nomad_testkit.nightly.accepting import chosen_failures
-    from nomad_testkit.results.acceptances import utc_today
-    from nomad_testkit.results.accepted_file import FOLDER, accepted_file, add_accepted
-
     if everything == bool(ids):
         raise UsageError("expected either the ids of failures, or --all; a night.json is given with --from")
     last_day = until.date() if until else None

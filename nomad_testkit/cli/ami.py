@@ -1,7 +1,5 @@
 """Build AMIs with Packer, import images, and compare, bisect, list and delete both."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -20,6 +18,15 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import AGENTS, DEPLOYING, EC2_OPTIONS, JOBS, SOURCES
 from nomad_testkit.settings.ini_files import KEYS
 from nomad_testkit.targets.embedded import imported
+lazy from nomad_testkit import targets
+lazy from nomad_testkit.amis.diff import diff_amis
+lazy from nomad_testkit.amis.export import exported
+lazy from nomad_testkit.amis.importing import import_image
+lazy from nomad_testkit.amis.recipe import Recipe
+lazy from nomad_testkit.nightly.culprit.of_amis import bisect_amis
+lazy from nomad_testkit.nightly.request import Request
+lazy from nomad_testkit.targets import as_target
+lazy from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 _NOT_FOR_BISECT = ("target", "ami", "amis", "from_ami", "from_amis", "from_example", "ami_for")
 
@@ -81,11 +88,6 @@ def build(
     `nomad-testkit ami delete ID`. With nomad_builds, every build runs and prints NAME=ID for `up --amis`; --only NAME
     chooses one.
     """
-    from nomad_testkit.amis.export import exported
-    from nomad_testkit.amis.recipe import Recipe
-    from nomad_testkit.targets import open_target
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
     settings = settings_of(given, ini=(ini := repository_files()))
     if settings.target == EmbeddedTarget.name:  # NOMAD_TESTKIT_AMI could select the cloud of an earlier release
         settings = replace(settings, ami=None)
@@ -102,7 +104,7 @@ def build(
     with (
         ExitStack() as stored,
         progress() as shown,
-        open_target(settings, progress=shown) as target,
+        targets.open_target(settings, progress=shown) as target,
         ExitStack() as builds,
     ):
         for name, recipe in recipes.items():
@@ -136,8 +138,6 @@ def import_(source: Path, name: str, owner: str, user: str, as_json: bool) -> No
     SOURCE is a root directory, a tar archive, an OCI layout or archive, or a raw or qcow2 disk with a root partition.
     The AMI is available in every embedded EC2, including running ones, until `nomad-testkit ami delete ID`.
     """
-    from nomad_testkit.amis.importing import import_image
-
     with progress() as shown:
         made = import_image(source, name=name, owner=owner, user=user, progress=shown)
     answer(imported.describe_image(made), made.ami_id, as_json=as_json)
@@ -175,11 +175,8 @@ def diff(old: str, new: str, whole: bool, user: str, old_user: str | None, as_js
     One instance of each is launched without user data, and terminated. Content is shown only where it is known to be
     safe, and the output lists what was not compared. The exit code is 0 whether or not they differ.
     """
-    from nomad_testkit.amis.diff import diff_amis
-    from nomad_testkit.targets import open_target
-
     settings = replace(settings_of(given), ami=new)
-    with progress() as shown, open_target(settings, progress=shown) as target:
+    with progress() as shown, targets.open_target(settings, progress=shown) as target:
         found = diff_amis(settings, old, new, target=target, progress=shown, ssh_user=user, old_ssh_user=old_user)
     answer(found.describe(), found.text(whole=whole), as_json=as_json)
 
@@ -210,9 +207,6 @@ def bisect(
     Both are AMIs of the embedded target. The suites of `nightly`, without the rollout, run on NEW with the project's
     settings. The first test that fails is then run on mixes of the two AMIs. The exit code is 0 if a culprit is proven.
     """
-    from nomad_testkit.nightly.culprit.of_amis import bisect_amis
-    from nomad_testkit.nightly.request import Request
-
     request = Request(suites=suites, settings=given, pytest_options=pytest_options, culprit_seconds=time_limit)
     found = bisect_amis(request, old, new, say)
     answer(found.describe(), "\n".join(found.lines()), as_json=as_json)
@@ -240,7 +234,6 @@ def delete(ami_id: str, as_json: bool) -> None:
 
 
 def _facts(ami_id: str, run: Run) -> dict[str, str]:
-    from nomad_testkit.targets import as_target
 
     target = str(run.description()["target"].get("name"))
     try:

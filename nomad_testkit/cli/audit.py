@@ -1,10 +1,7 @@
 """Find the defects that will take a cluster down later."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 import click
 
@@ -13,10 +10,12 @@ from nomad_testkit.cli.lookup import chosen_run, name_option, opened_cluster
 from nomad_testkit.files.formats import numbered
 from nomad_testkit.substitutions import closing_lines, collected, record
 from nomad_testkit.words import counted
-
-if TYPE_CHECKING:
-    from nomad_testkit.audit import Rule
-    from nomad_testkit.audit.result import Result
+lazy from nomad_testkit import audit as audits
+lazy from nomad_testkit.amis.inspection.defects import RULES
+lazy from nomad_testkit.audit import Rule
+lazy from nomad_testkit.audit.result import Result, apply_waivers
+lazy from nomad_testkit.plugin.asking import load_project
+lazy from nomad_testkit.runs.substituted import stored_substitutions
 
 _COLORS = {"error": "red", "waived": None}
 _INDENT = " " * 9
@@ -36,17 +35,11 @@ def audit(name: str | None, strict: bool, as_list: bool, as_json: bool) -> None:
     Waivers are read from the pytest configuration and nomad-testkit.ini, and custom rules from conftest.py. The
     files read are listed on standard error.
     """
-    from nomad_testkit.plugin.asking import load_project
-
     project = load_project()
     if project.read:
         say(f"waivers and rules: read {', '.join(map(str, project.read))}")
     if project.ignored:
         say(f"not read, since the project does not mention nomad_testkit: {', '.join(map(str, project.ignored))}")
-
-    from nomad_testkit import audit as audits
-    from nomad_testkit.audit.result import apply_waivers
-    from nomad_testkit.runs.substituted import stored_substitutions
 
     rules = audits.rules()
     if as_list:
@@ -68,7 +61,6 @@ def audit(name: str | None, strict: bool, as_list: bool, as_json: bool) -> None:
 
 
 def _list(rules: Sequence[Rule], *, as_json: bool) -> None:
-    from nomad_testkit.amis.inspection.defects import RULES
 
     keys = ("id", "severity", "topic", "reason", "remedy", "on_images", "proof")
     rows = [["RULE", "SEVERITY", "TOPIC"], *([name, "error", "The ami suite"] for name in RULES)]

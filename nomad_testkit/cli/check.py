@@ -1,13 +1,10 @@
 """Run checks against a cluster that is up."""
 
-from __future__ import annotations
-
 import gc
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -21,18 +18,18 @@ from nomad_testkit.errors import AgentApiError, UsageError, WaitTimeout, near_mi
 from nomad_testkit.files.formats import numbered
 from nomad_testkit.substitutions import closing_lines
 from nomad_testkit.wait import DEFAULT_WITHIN, Deadline, Ok, Pending, wait_until
-
-if TYPE_CHECKING:
-    from nomad_testkit.checks.diagnosis import Judged
-    from nomad_testkit.checks.results import EarlierResults
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.checks.diagnosis import Judged, all_checks, in_order, look, named_checks
+lazy from nomad_testkit.checks.results import EarlierResults, described
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.faults.recovery import recover
+lazy from nomad_testkit.provision.existing.left_jobs import left_jobs
+lazy from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.runs.substituted import stored_substitutions
 
 _REFRESH_SECONDS = 5.0
 
 
 def _every_name() -> Sequence[str]:
-    from nomad_testkit.checks.diagnosis import named_checks  # slow, and every command loads this module
 
     return list(named_checks())
 
@@ -91,8 +88,6 @@ def check(
 
 def _read_earlier(path: Path, names: Sequence[str]) -> EarlierResults:
     """Read the results to compare with. Raises UsageError if they lack a check that the user named."""
-    from nomad_testkit.checks.results import EarlierResults
-
     earlier = EarlierResults.read(path)
     for line in earlier.unknown_verdicts():
         say(line)
@@ -103,8 +98,6 @@ def _read_earlier(path: Path, names: Sequence[str]) -> EarlierResults:
 
 def _chosen(names: Sequence[str], cluster: Cluster, earlier: EarlierResults | None) -> Sequence[str]:
     """Return the checks to run: those that the user named, else all that the cluster and the earlier results have."""
-    from nomad_testkit.checks.diagnosis import all_checks
-
     if names:
         return names
     every = all_checks(cluster)
@@ -126,12 +119,6 @@ def _look(
     run: Run, cluster: Cluster, names: Sequence[str], within: float, earlier: EarlierResults | None, *, as_json: bool
 ) -> tuple[str, bool]:
     """Run the checks, and return the text to show and whether one failed that counts."""
-    from nomad_testkit.checks.diagnosis import in_order
-    from nomad_testkit.checks.results import described
-    from nomad_testkit.faults.recovery import recover
-    from nomad_testkit.provision.existing.left_jobs import left_jobs
-    from nomad_testkit.runs.substituted import stored_substitutions
-
     faults, jobs, substituted = recover(cluster), left_jobs(cluster), stored_substitutions(run.folder)
     judged = in_order(wait_for_checks(cluster, names, within, earlier))
     counted = _counted(judged, earlier)
@@ -199,8 +186,6 @@ def wait_for_checks(
     healthy cluster may need half a minute. Whoever waits reads on standard error what is missing. Checks that did not
     hold in the `earlier` results are not waited for.
     """
-    from nomad_testkit.checks.diagnosis import in_order, look
-
     last: list[Judged] = []
     refresh = Deadline.after(0)
 

@@ -1,7 +1,5 @@
 """Complete commands, runs, hosts and checks in a shell."""
 
-from __future__ import annotations
-
 import click
 from click.shell_completion import get_completion_class
 

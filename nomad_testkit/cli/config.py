@@ -1,12 +1,12 @@
 """Show the effective settings and their sources."""
 
-from __future__ import annotations
-
 import click
 
 from nomad_testkit.cli.group import answer, columns, json_option, main, say
 from nomad_testkit.settings import RENAMED
 from nomad_testkit.settings.ini_files import INI_ONLY
+lazy from nomad_testkit.plugin.asking import ask_pytest, configuration
+lazy from nomad_testkit.plugin.session import ini_files_of
 
 
 @main.group()
@@ -23,9 +23,6 @@ def show(with_defaults: bool, as_json: bool) -> None:
     An environment variable overrides the ini file, and an option in addopts overrides both. Secrets are not
     shown.
     """
-    from nomad_testkit.plugin.asking import ask_pytest, configuration
-    from nomad_testkit.plugin.session import ini_files_of
-
     ini = ini_files_of(session := configuration())
     settings, ignored = ask_pytest(session)
     for line in ignored:

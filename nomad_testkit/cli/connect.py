@@ -1,7 +1,5 @@
 """Connect to a cluster that was there before."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -10,12 +8,12 @@ import click
 from nomad_testkit.cli.group import answer, json_option, main
 from nomad_testkit.cli.options import Whole
 from nomad_testkit.cli.up import checked_name
+lazy from nomad_testkit.deployment.connect import connect as connect_to
+lazy from nomad_testkit.deployment.connect import connected_run
 
 
 def _name(ctx: click.Context, param: click.Parameter, value: str) -> str | None:
     """Refuse a name as `up` does, unless it is that of a connected cluster, which is then found anew."""
-    from nomad_testkit.deployment.connect import connected_run
-
     if connected_run(value):
         return value
     return checked_name(ctx, param, value)
@@ -54,8 +52,6 @@ def connect(
     and `consul`. A token is sent only to its own cluster. Without --servers and --clients, checks expect at least the
     current numbers. `nomad-testkit down NAME` removes the connection and leaves the cluster running.
     """
-    from nomad_testkit.deployment.connect import connect as connect_to
-
     config = ssh_config or ("" if ssh else None)
     run = connect_to(name, servers=servers, clients=clients, ssh_config=config, allow_faults=allow_faults)
     description = run.description()

@@ -1,7 +1,5 @@
 """Copy files to and from hosts with the system's scp."""
 
-from __future__ import annotations
-
 import re
 
 import click
@@ -12,6 +10,7 @@ from nomad_testkit.cli.ssh import replace_process, ssh_arguments
 from nomad_testkit.errors import UsageError
 from nomad_testkit.ssh.keys import OPENSSH_OPTIONS
 from nomad_testkit.targets.connected.shell import OpenSsh
+lazy from nomad_testkit.targets.login.connection import FindingSsh
 
 _ON_HOST = re.compile(r"(?P<host>[\w.-]+):(?P<path>.*)", re.DOTALL)
 
@@ -34,7 +33,6 @@ def cp(paths: tuple[str, ...], name: str | None, quiet: bool) -> None:
         raise UsageError(f"found only {paths[0]}, expected SOURCE... TARGET, such as servers-0:/etc/hosts .")
     if not any(_ON_HOST.fullmatch(path) for path in paths):
         raise UsageError(f"found no host in {' '.join(paths)}, expected a HOST:PATH, such as servers-0:/tmp/")
-    from nomad_testkit.targets.login.connection import FindingSsh
 
     run = chosen_run(name)
     with opened_cluster(run) as cluster:

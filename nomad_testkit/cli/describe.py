@@ -1,9 +1,7 @@
 """Show everything about one host on one page."""
 
-from __future__ import annotations
-
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
 import click
@@ -25,10 +23,8 @@ from nomad_testkit.cli.lookup import (
 from nomad_testkit.cluster.state import found_on
 from nomad_testkit.errors import AgentApiError, DeployError, HostError, NeedsAccess
 from nomad_testkit.targets.base import as_target, find_instances
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
 
 _HEALTH = ("passing", "warning", "critical")
 """The states of a check in Consul, from best to worst."""

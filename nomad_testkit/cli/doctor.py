@@ -1,7 +1,5 @@
 """Show what a deployment needs of this machine or account, and install what is missing."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -28,6 +26,9 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.settings import AGENTS, Settings
 from nomad_testkit.settings.ini_files import IniFiles
 from nomad_testkit.targets import requirements
+lazy from nomad_testkit.onboarding import smallest_cluster
+lazy from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, state_path
+lazy from nomad_testkit.targets.embedded.diagnosis import PRIVILEGED
 
 
 @main.command(short_help="Show what is missing, and install it.")
@@ -94,7 +95,6 @@ def _examine(settings: Settings, ini: IniFiles, *, fix: bool, optional: bool) ->
 
 
 def _failure(what: str, error: Exception) -> Requirement:
-    from nomad_testkit.targets.embedded.diagnosis import PRIVILEGED
 
     if isinstance(error, PreflightError):
         lacking = "; ".join(need.what for need in error.missing)
@@ -119,9 +119,6 @@ def _missing(found: Sequence[Requirement]) -> list[Requirement]:
 
 def findings(settings: Settings, ini: IniFiles) -> list[Requirement]:
     """Check every requirement of the target, of the project, and of commands that need more."""
-    from nomad_testkit.onboarding import smallest_cluster
-    from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, state_path
-
     used = on_demand_in_use(settings, ini)
     in_use: dict[str, Any] = {"optional": False, "remedy": "installed at first use, or by --fix"}
     needs = [

@@ -1,10 +1,8 @@
 """Destroy a run: its cluster, or its AMI."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -14,10 +12,17 @@ from nomad_testkit.errors import NEEDS_ROOT, Ec2Error, TestkitError
 from nomad_testkit.runs.run import Run
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.source import is_connected
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.targets import Target
+lazy from nomad_testkit import targets
+lazy from nomad_testkit.cli.cloud import contents
+lazy from nomad_testkit.deployment import teardown
+lazy from nomad_testkit.deployment.teardown import forget_lost
+lazy from nomad_testkit.ec2.cut_off import end_cut_off, is_cut_off, living_warden
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.provision.base import provisioner_of
+lazy from nomad_testkit.targets import Target, as_target
+lazy from nomad_testkit.targets.aws.errors import AWS_ERRORS
+lazy from nomad_testkit.targets.embedded.imported import delete_image, imported_images
+lazy from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 
 @main.command(short_help="Destroy a cluster.")
@@ -46,8 +51,6 @@ def down(name: str | None, force: bool, as_json: bool) -> None:
 
 def _delete_built(run_id: str) -> str:
     """Delete the stored AMI that a finished run has built, and say so; empty if there is none."""
-    from nomad_testkit.targets.embedded.imported import delete_image, imported_images
-
     for image in imported_images():
         if image.run_id == run_id and Run.by_id(run_id) is None:
             delete_image(image)
@@ -70,13 +73,6 @@ def destroy_run(run: Run, *, force: bool = False) -> str:
 
 
 def _destroy(run: Run, say: Progress, *, force: bool) -> str:
-    from nomad_testkit.cli.cloud import contents
-    from nomad_testkit.deployment.teardown import destroy, forget_lost
-    from nomad_testkit.ec2.cut_off import end_cut_off, is_cut_off, living_warden
-    from nomad_testkit.provision.base import provisioner_of
-    from nomad_testkit.targets import as_target, attach_target
-    from nomad_testkit.targets.aws.errors import AWS_ERRORS
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     description = run.description()
     if "target" not in description:
@@ -87,16 +83,16 @@ def _destroy(run: Run, say: Progress, *, force: bool) -> str:
     if is_connected(description):
         called = str(run)
         tolerated = [TestkitError] if force else []
-        with suppress(*tolerated), attach_target(description["target"]) as source:
+        with suppress(*tolerated), targets.attach_target(description["target"]) as source:
             provisioner_of(run)(run, source).destroy(say)
         run.forget()
         return f"forgot {called}; the cluster itself runs on: nothing was destroyed"
     gone = None
     try:
-        with attach_target(description["target"], any_release=True) as source:
+        with targets.attach_target(description["target"], any_release=True) as source:
             target = as_target(source)
             provisioner_of(run).announce_teardown(run, say)
-            gone = destroy(run, target=target, progress=say)
+            gone = teardown.destroy(run, target=target, progress=say)
             if description.get("kept") and not _has_others(target, description["target"]):
                 with suppress(*AWS_ERRORS):  # else the cloud would stay up
                     if isinstance(target, EmbeddedTarget) and (left := contents(target.ec2)) != "nothing":

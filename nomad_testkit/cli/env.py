@@ -1,17 +1,13 @@
 """Print the environment variables by which other programs reach a cluster."""
 
-from __future__ import annotations
-
 import shlex
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.lookup import chosen_run, named_run, opened_cluster
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.agent import AgentName
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.agents.agent import AgentName
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.shell_environment import behind_ssh, cluster_environment
 
 
 @main.command(short_help="Print environment variables for nomad, consul and aws.")
@@ -30,8 +26,6 @@ def env(name: str | None, as_json: bool) -> None:
     For a deployed cluster, PATH also gets a wrapper with which `nomad alloc logs` and the like go through the server.
     Nomad would first try a client's private address, which from this machine is not in the test network.
     """
-    from nomad_testkit.cluster.shell_environment import cluster_environment
-
     run = chosen_run(name)
     with opened_cluster(run) as cluster:
         environment = cluster_environment(cluster, leading_servers(cluster))
@@ -40,8 +34,6 @@ def env(name: str | None, as_json: bool) -> None:
 
 def leading_servers(cluster: Cluster) -> dict[str, str]:
     """Return the URL of each agent's leader, or of its first running server if there is no leader."""
-    from nomad_testkit.cluster.shell_environment import behind_ssh
-
     cluster.refresh()
     agents: list[AgentName] = [agent for agent in ("nomad", "consul") if getattr(cluster, f"{agent}_servers")]
     urls: dict[str, str] = {agent: getattr(cluster, agent).address for agent in agents}

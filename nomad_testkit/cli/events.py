@@ -1,12 +1,10 @@
 """What has happened to a cluster: instances, nodes, evaluations and tasks, in the order of time."""
 
-from __future__ import annotations
-
 import textwrap
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import click
 
@@ -17,10 +15,8 @@ from nomad_testkit.cli.watching import LOOK_SECONDS
 from nomad_testkit.cluster.groups import group_activities, with_names
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.targets.base import as_target, find_instances
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
 
 
 class LoggedEvent(NamedTuple):

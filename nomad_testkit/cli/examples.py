@@ -1,10 +1,10 @@
 """List the bundled examples."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nomad_testkit.cli.group import answer, columns, json_option, main
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.modules.bundle import examples_dir
 
 
 @main.command(short_help="List the bundled examples.")
@@ -14,9 +14,6 @@ def examples(as_json: bool) -> None:
 
     `nomad-testkit up NAME` deploys an example; `nomad-testkit init --example NAME` copies it for you to edit.
     """
-    from nomad_testkit.examples.example import Example
-    from nomad_testkit.modules.bundle import examples_dir
-
     bundle = [_described(Example.load(path.parent.name)) for path in sorted(examples_dir().glob("*/example.toml"))]
     rows = [["EXAMPLE", "HOSTS", "WHAT IT DEPLOYS"]]
     rows += [[example["name"], str(sum(example["hosts"].values())), example["description"]] for example in bundle]

@@ -1,7 +1,5 @@
 """Run a program on a host, without a shell that would change its arguments."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

@@ -1,7 +1,5 @@
 """The group that every command belongs to, and what commands share."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -9,7 +7,7 @@ import shutil
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -18,9 +16,8 @@ from nomad_testkit.cli.usage import Command, unknown_command
 from nomad_testkit.errors import NEEDS_ROOT, TestkitError, UsageError
 from nomad_testkit.interrupts import termination_raises
 from nomad_testkit.redaction import redact
-
-if TYPE_CHECKING:
-    from nomad_testkit.deployment.progress import LiveProgress
+lazy from nomad_testkit.deployment.log_progress import logs_shown
+lazy from nomad_testkit.deployment.progress import LiveProgress, live_progress
 
 FAILED, WRONG_USAGE, INTERRUPTED, UNREAD = 1, 2, 130, 141
 EXIT_CODES = """\b
@@ -121,9 +118,6 @@ def say(line: str) -> None:
 @contextmanager
 def progress() -> Iterator[LiveProgress]:
     """Show progress on standard error: a live area on a terminal, else lines; steps and long waits as in pytest."""
-    from nomad_testkit.deployment.log_progress import logs_shown
-    from nomad_testkit.deployment.progress import live_progress
-
     with live_progress(sys.stderr) as shown, logs_shown(shown):
         yield shown
 
@@ -131,9 +125,6 @@ def progress() -> Iterator[LiveProgress]:
 @contextmanager
 def plain_progress() -> Iterator[LiveProgress]:
     """Show progress as `say` does, and between its lines the steps and long waits."""
-    from nomad_testkit.deployment.log_progress import logs_shown
-    from nomad_testkit.deployment.progress import LiveProgress
-
     shown = LiveProgress(say, lambda: None, prefix="")
     with logs_shown(shown):
         yield shown
@@ -189,7 +180,7 @@ def completing(names: Callable[[], Iterable[str]]) -> Callable[[click.Context, c
     def complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
         try:
             return [name for name in names() if name.startswith(incomplete)]
-        except (TestkitError, OSError):  # the command reports it
+        except TestkitError, OSError:  # the command reports it
             return []
 
     return complete

@@ -1,7 +1,5 @@
 """The help of a command with many options: the common ones on one screen, and all of them in groups on request."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from fnmatch import fnmatchcase

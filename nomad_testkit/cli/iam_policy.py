@@ -1,12 +1,12 @@
 """Print the IAM policies that deployments need."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import click
 
 from nomad_testkit.cli.group import main
+lazy from nomad_testkit.targets.aws.account import home_region, partition_of
+lazy from nomad_testkit.targets.aws.policy import policy_text
 
 
 @main.command("iam-policy", short_help="Print the IAM policy that deployments need.")
@@ -20,7 +20,4 @@ def iam_policy(besides: Literal["packer", "terraform", "promote"] | None) -> Non
 
     The policy uses the partition of your AWS region, such as China or GovCloud.
     """
-    from nomad_testkit.targets.aws.account import home_region, partition_of
-    from nomad_testkit.targets.aws.policy import policy_text
-
     click.echo(policy_text(besides, partition_of(home_region())), nl=False)

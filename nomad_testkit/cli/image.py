@@ -1,12 +1,11 @@
 """Load container images into the embedded EC2 of a run."""
 
-from __future__ import annotations
-
 import click
 
 from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.lookup import chosen_run, name_option, opened_target
 from nomad_testkit.errors import UsageError
+lazy from nomad_testkit.targets.embedded.registry import Registry
 
 
 @main.group()
@@ -29,8 +28,6 @@ def load(sources: tuple[str, ...], name: str | None, renamed: str | None, as_jso
     An IMAGE comes from this machine's Docker, from its Podman, or else from the image's own registry. An ARCHIVE is a
     file of `docker save` or `podman save`, or an OCI archive or directory. Images stay until the cluster is destroyed.
     """
-    from nomad_testkit.targets.embedded.registry import Registry
-
     if renamed is not None and len(sources) > 1:
         raise UsageError(f"--as: found {len(sources)} images or archives, expected one")
     with opened_target(chosen_run(name)) as target:
@@ -44,8 +41,6 @@ def load(sources: tuple[str, ...], name: str | None, renamed: str | None, as_jso
 @json_option
 def list_images(name: str | None, as_json: bool) -> None:
     """List the loaded images."""
-    from nomad_testkit.targets.embedded.registry import Registry
-
     with opened_target(chosen_run(name)) as target:
         images = Registry(target).images()
     nothing = "found no image; load one with `nomad-testkit image load IMAGE`"

@@ -1,14 +1,11 @@
 """Create a folder for your own tests: an example, conftest.py, a test and a CI workflow."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -18,10 +15,21 @@ from nomad_testkit.errors import TestkitError
 from nomad_testkit.onboarding.own_requirement import own_requirement
 from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, pytest_file, read_keys
 from nomad_testkit.words import counted
-
-if TYPE_CHECKING:
-    from nomad_testkit.onboarding.obstacles.review import Obstacle, Review
-    from nomad_testkit.onboarding.repository.settings import RepositorySettings
+lazy from nomad_testkit.onboarding.answers import with_answers
+lazy from nomad_testkit.onboarding.ci.layout import Layout
+lazy from nomad_testkit.onboarding.ci.obstacles import check_workflows
+lazy from nomad_testkit.onboarding.job_cluster import names_declared_cluster, settings_for_jobs
+lazy from nomad_testkit.onboarding.obstacles import night
+lazy from nomad_testkit.onboarding.obstacles.review import Obstacle, Review, safe
+lazy from nomad_testkit.onboarding.obstacles.workspaces import KEY, Workspaces
+lazy from nomad_testkit.onboarding.repository.builds import ami_architecture
+lazy from nomad_testkit.onboarding.repository.settings import RepositorySettings
+lazy from nomad_testkit.onboarding.scaffolding import adopt, new_ini, scaffold
+lazy from nomad_testkit.onboarding.source_settings import choose_sources
+lazy from nomad_testkit.onboarding.value_settings import choose_values
+lazy from nomad_testkit.onboarding.waiver_settings import choose_waivers
+lazy from nomad_testkit.onboarding.workflows import is_set_up
+lazy from nomad_testkit.provision.terraform.example import TerraformExample
 
 _INFRASTRUCTURE_KEYS = ("nomad_infrastructure", "nomad_example")
 
@@ -66,14 +74,6 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
 
     If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
     """
-    from nomad_testkit.onboarding.job_cluster import settings_for_jobs
-    from nomad_testkit.onboarding.repository.settings import RepositorySettings
-    from nomad_testkit.onboarding.scaffolding import adopt, new_ini, scaffold
-    from nomad_testkit.onboarding.source_settings import choose_sources
-    from nomad_testkit.onboarding.value_settings import choose_values
-    from nomad_testkit.onboarding.waiver_settings import choose_waivers
-    from nomad_testkit.onboarding.workflows import is_set_up
-
     source, root = click.get_current_context().get_parameter_source, folder.resolve()
     chosen = source("example") != click.core.ParameterSource.DEFAULT
     found = None if chosen else RepositorySettings.find(root)
@@ -130,9 +130,6 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
 
 def _choose_workspace(found: RepositorySettings, folder: Path) -> None:
     """Add the workspace of a small environment to the new settings, if the configuration is written for one."""
-    from nomad_testkit.onboarding.obstacles.workspaces import KEY, Workspaces
-    from nomad_testkit.provision.terraform.example import TerraformExample
-
     with suppress(TestkitError, OSError):  # it is listed as an obstacle
         if name := Workspaces.of(TerraformExample.of(folder)).clear_choice:
             found.lines += ["# The value of terraform.workspace; the state stays the night's own.", f"{KEY} = {name}"]
@@ -140,7 +137,6 @@ def _choose_workspace(found: RepositorySettings, folder: Path) -> None:
 
 
 def _find_architecture(found: RepositorySettings) -> None:
-    from nomad_testkit.onboarding.repository.builds import ami_architecture
 
     with suppress(TestkitError, OSError):  # it is listed as an obstacle
         ini = found.read()[0] if found.lines else IniFiles.find(found.root)
@@ -149,10 +145,7 @@ def _find_architecture(found: RepositorySettings) -> None:
 
 def _review_of_night(found: RepositorySettings, new_ini: Path | None, written: list[Path]) -> Review:
     """Check the night as it is on disk now. Settings that were just written get the answers that are known."""
-    from nomad_testkit.onboarding.answers import with_answers
-    from nomad_testkit.onboarding.obstacles.night import review_night
-
-    check = partial(review_night, found.root, say)
+    check = partial(night.review_night, found.root, say)
     return with_answers(found, new_ini, written, check) if new_ini else check()
 
 
@@ -161,10 +154,6 @@ def _with_workflows(found: RepositorySettings, ci: str, of_night: Review | None)
 
     Without a night, the obstacles become notes too, and nothing is returned.
     """
-    from nomad_testkit.onboarding.ci.layout import Layout
-    from nomad_testkit.onboarding.ci.obstacles import check_workflows
-    from nomad_testkit.onboarding.obstacles.review import Review, safe
-
     review = of_night or Review(found.root, IniFiles({}))
     if ci != "none":
         check_workflows(review, Layout.of(found.root))
@@ -203,8 +192,6 @@ def _numbered(obstacles: Sequence[Obstacle]) -> list[str]:
 
 def _configured(folder: Path, ignored: Collection[str]) -> Path | None:
     """Return the folder's file that has the settings of a night already."""
-    from nomad_testkit.onboarding.job_cluster import names_declared_cluster
-
     keys = {*_INFRASTRUCTURE_KEYS, "nomad_template", "nomad_builds"} - {*ignored}
     files = [file for file in (pytest_file(folder), folder / OWN_INI) if file and os.path.isfile(file)]  # noqa: PTH113
     return next((file for file in files if keys & (read_keys(file) or {}).keys() or names_declared_cluster(file)), None)

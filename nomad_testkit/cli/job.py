@@ -1,13 +1,11 @@
 """Run, inspect and stop jobs."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -34,15 +32,21 @@ from nomad_testkit.jobs.task_output import note_failed_tasks
 from nomad_testkit.jobs.versions import submitted_version
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline, Ok, Pending, either, wait_until
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.checks.allocations import ParsedAllocation
-    from nomad_testkit.checks.scheduling import JobState
-    from nomad_testkit.cluster.check import Verdict
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.runs.run import Run
-
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.checks.allocations import ParsedAllocation
+lazy from nomad_testkit.checks.causes import explained_state, remedy_for
+lazy from nomad_testkit.checks.job_state import Goal
+lazy from nomad_testkit.checks.placement import lacks_room
+lazy from nomad_testkit.checks.scheduling import JobState, judge_state, why_no_place
+lazy from nomad_testkit.cluster.check import Verdict
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.jobs.crashes import require_no_crash
+lazy from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.scenarios.jobs.health import instances_of, why_unhealthy
+lazy from nomad_testkit.scenarios.jobs.outcome import FAILS
+lazy from nomad_testkit.scenarios.jobs.proof import Proof, prove
+lazy from nomad_testkit.targets.embedded.registry import load_job_images
 
 Json = dict[str, Any]
 _LEAST_READ = 1 << 16
@@ -112,8 +116,6 @@ def run(
     Variables work as with `nomad job run`: --var overrides --var-file, which overrides NOMAD_VAR_name in the
     environment. The job declares their types.
     """
-    from nomad_testkit.targets.embedded.registry import load_job_images
-
     if not var_files:
         say_ignored(["nomad_job_var_file"], "pass a file with --var-file")
     chosen = chosen_run(name)
@@ -260,10 +262,6 @@ def _summary(facts: Json) -> Json:
 
 def _state(run: Run, cluster: Cluster, found: Job) -> JobState:
     """Query the job's state; for one that is not placed, load the run's example to find a remedy."""
-    from nomad_testkit.checks.causes import explained_state, remedy_for
-    from nomad_testkit.checks.scheduling import why_no_place
-    from nomad_testkit.examples.example import Example
-
     state = explained_state(cluster, found.nomad, found)
     if why_no_place(state) and (described := run.description().get("example")):
         with suppress(UsageError):  # its folder may be gone
@@ -275,8 +273,6 @@ def _state(run: Run, cluster: Cluster, found: Job) -> JobState:
 
 def _reasons(state: JobState) -> list[str]:
     """Return why allocations are not placed, and which clients a defect keeps from a system job."""
-    from nomad_testkit.checks.scheduling import why_no_place
-
     if state.status == "dead":
         return []
     reason = why_no_place(state)
@@ -301,9 +297,6 @@ def stop(job_id: str, name: str | None, namespace: str | None, purge: bool, as_j
 
 
 def _await(submitted: Job, version: int, deadline: Deadline, run: Run, cluster: Cluster) -> None:
-    from nomad_testkit.checks.job_state import Goal
-    from nomad_testkit.checks.placement import lacks_room
-    from nomad_testkit.checks.scheduling import judge_state
 
     goal: Goal = "complete" if submitted.spec["Type"] in _FINITE else "running"
     has_consul = cluster.has("consul")
@@ -325,10 +318,6 @@ def _await(submitted: Job, version: int, deadline: Deadline, run: Run, cluster: 
 
 def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
     """Give a deployed service the proof of the suites, without their settling time. Raises CheckFailed."""
-    from nomad_testkit.jobs.crashes import require_no_crash
-    from nomad_testkit.scenarios.jobs.outcome import FAILS
-    from nomad_testkit.scenarios.jobs.proof import Proof, prove
-
     if submitted.spec["Type"] in _FINITE:  # it is complete, which is all that the proof asks
         return
     stored = cluster.job(submitted.id, namespace=submitted.namespace)  # with the servers' defaults and sidecars
@@ -344,8 +333,6 @@ def _prove(submitted: Job, deadline: Deadline, cluster: Cluster) -> None:
 
 def _faults(cluster: Cluster, submitted: Job, allocations: Sequence[ParsedAllocation]) -> dict[str, str]:
     """Describe what is wrong with the services of some allocations, by id."""
-    from nomad_testkit.scenarios.jobs.health import instances_of, why_unhealthy
-
     with suppress(AgentApiError):  # they only explain a wait
         instances = instances_of(cluster, submitted, allocations)
         return {alloc.id: why_unhealthy(cluster, submitted, alloc, instances) for alloc in allocations}
@@ -369,7 +356,6 @@ def _still_deploying(
 
 
 def _allocations(found: Job) -> list[ParsedAllocation]:
-    from nomad_testkit.checks.allocations import ParsedAllocation
 
     try:
         return [ParsedAllocation.parse(facts) for facts in found.allocations()]

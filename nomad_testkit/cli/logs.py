@@ -1,7 +1,5 @@
 """Show the logs of agents and user data, and the consoles, of one host or of several together."""
 
-from __future__ import annotations
-
 import heapq
 import queue
 import re
@@ -10,7 +8,6 @@ import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING
 
 import click
 
@@ -34,11 +31,10 @@ from nomad_testkit.cluster.log_stream import new_lines
 from nomad_testkit.errors import AgentApiError, NeedsAccess, TestkitError, UsageError
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.base import as_target, instances
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.targets.aws.errors import aws_errors_as
 
 LOGS = ("agents", "consul", "nomad", "user-data", "console")
 _AGENTS: Mapping[str, Sequence[AgentName]] = {"consul": ["consul"], "nomad": ["nomad"], "agents": AGENTS}
@@ -123,7 +119,7 @@ def _monitored(cluster: Cluster, host: Host, log: str, lines: int, *, follow: bo
     if log == "agents" and "consul" in agents:
         try:
             host.consul.agent()
-        except (NeedsAccess, AgentApiError):  # no other agent passes on what it logs
+        except NeedsAccess, AgentApiError:  # no other agent passes on what it logs
             agents.remove("consul")
     seconds = None if follow else MONITOR_SECONDS
     streams = [new_lines(cluster, host, agent, seconds=seconds) for agent in agents]
@@ -212,7 +208,6 @@ def _console(run: Run, cluster: Cluster, one: Host, lines: int, *, follow: bool)
 
 
 def _console_text(cluster: Cluster, one: Host) -> str:
-    from nomad_testkit.targets.aws.errors import aws_errors_as
 
     with aws_errors_as(TestkitError, f"the console of {one.name} cannot be read"):
         return as_target(cluster.target, "no console").console(one.instance)

@@ -1,13 +1,11 @@
 """Find the run and the host that a user names, and complete their names in a shell."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -17,12 +15,14 @@ from nomad_testkit.cluster.groups import group_names
 from nomad_testkit.errors import DeployError, Ec2Error, TestkitError, UsageError, did_you_mean
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.base import as_target, find_instances
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.targets import Source
-    from nomad_testkit.targets.network import Instance
+lazy from nomad_testkit import targets
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.ec2.cut_off import is_cut_off, living_warden
+lazy from nomad_testkit.provision.terraform.changes.regrouping import regroup_after_kill
+lazy from nomad_testkit.targets import Source
+lazy from nomad_testkit.targets.aws.errors import aws_errors_as
+lazy from nomad_testkit.targets.network import Instance
 
 GONE = "gone"
 """The state of an instance that the API has forgotten, as AWS does about an hour after termination."""
@@ -94,16 +94,12 @@ def the_only(runs: Sequence[Run]) -> Run:
 @contextmanager
 def opened_target(run: Run, *, any_release: bool = False) -> Iterator[Source]:
     """Open the target of a run. Raises Ec2Error if it is gone, and DeployError if its API refuses a call."""
-    from nomad_testkit.ec2.cut_off import is_cut_off, living_warden
-    from nomad_testkit.targets import attach_target
-    from nomad_testkit.targets.aws.errors import aws_errors_as
-
     description = run.description()
     if "target" not in description:
         raise TestkitError(f"{run} has not created anything yet")
     with ExitStack() as stack:
         try:
-            target = stack.enter_context(attach_target(description["target"], any_release=any_release))
+            target = stack.enter_context(targets.attach_target(description["target"], any_release=any_release))
         except Ec2Error as error:
             called = run.name or run.run_id
             if pid := living_warden(description["target"]):
@@ -124,16 +120,12 @@ def opened_target(run: Run, *, any_release: bool = False) -> Iterator[Source]:
 @contextmanager
 def opened_cluster(run: Run, *, any_release: bool = False) -> Iterator[Cluster]:
     """Open the cluster of a run, with the hosts that it was deployed with. Raises Ec2Error if it is gone."""
-    from nomad_testkit.cluster.cluster import Cluster
-
     with opened_target(run, any_release=any_release) as target:
         description = run.description()
         if not description.get("hosts"):
             raise TestkitError(f"{run} has no cluster")
         with closing(Cluster.from_description(description, target=target)) as cluster:
             if "" in cluster.other_groups:  # its last apply has not ended, perhaps because it was killed
-                from nomad_testkit.provision.terraform.changes.regrouping import regroup_after_kill
-
                 regroup_after_kill(run, cluster)
             yield cluster
 

@@ -1,7 +1,5 @@
 """A whole night: build the AMIs, test them and their cluster, and rehearse the rollout from the last good night."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Any
@@ -14,6 +12,13 @@ from nomad_testkit.cli.options import Duration, not_empty, settings_options, tem
 from nomad_testkit.errors import TestkitError, UsageError, full_message
 from nomad_testkit.redaction import redact
 from nomad_testkit.settings import JOBS, table
+lazy from nomad_testkit.nightly.output.closing import closing_of
+lazy from nomad_testkit.nightly.output.facts import facts_of
+lazy from nomad_testkit.nightly.output.summary import summarize
+lazy from nomad_testkit.nightly.request import Request
+lazy from nomad_testkit.nightly.steps import run_night
+lazy from nomad_testkit.report.github import inert
+lazy from nomad_testkit.report.screen import screen_lines
 
 _EXAMPLES = ("example", "more_examples")
 _REFUSED = ("attach", "keep")
@@ -92,14 +97,6 @@ def run_and_exit(
     **given: Any,
 ) -> None:
     """Run a night, or with a `base` a review; print its verdict, and exit with its code."""
-    from nomad_testkit.nightly.output.closing import closing_of
-    from nomad_testkit.nightly.output.facts import facts_of
-    from nomad_testkit.nightly.output.summary import summarize
-    from nomad_testkit.nightly.request import Request
-    from nomad_testkit.nightly.steps import run_night
-    from nomad_testkit.report.github import inert
-    from nomad_testkit.report.screen import screen_lines
-
     request = Request(name, suites, given, pytest_options, expect_last_good, as_json, culprit_seconds, verbose, base)
     night = run_night(request, say)
     errors = [step.error for step in night.failed_steps if isinstance(step.error, TestkitError)]

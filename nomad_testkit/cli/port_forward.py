@@ -1,7 +1,5 @@
 """Forward ports of this machine to a host, or to what the host can reach."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

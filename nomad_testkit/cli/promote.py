@@ -1,17 +1,14 @@
 """Promote the AMIs of a night that passed on AWS."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.options import Assignment, not_empty, settings_of, settings_options
 from nomad_testkit.settings import values
-
-if TYPE_CHECKING:
-    from nomad_testkit.nightly.promote import Promoted
+lazy from nomad_testkit.nightly import promote as promotion
+lazy from nomad_testkit.nightly.promote import Promoted
 
 
 def _amis(ctx: click.Context, param: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
@@ -52,8 +49,6 @@ def promote(
 
     For a set, {role} in names, tag values and the parameter stands for each AMI's name in the set, such as server.
     """
-    from nomad_testkit.nightly import promote as promotion
-
     tags = dict(tag)
     if name is not None:
         tags["Name"] = name

@@ -1,7 +1,5 @@
 """The order in which `--help` lists the commands."""
 
-from __future__ import annotations
-
 import click
 
 PURPOSES = {

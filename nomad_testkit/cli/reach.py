@@ -1,12 +1,9 @@
 """Find out whether a host reaches a port of another one, and if not, why."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import shlex
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING
 
 import click
 
@@ -23,10 +20,12 @@ from nomad_testkit.cli.lookup import (
 )
 from nomad_testkit.errors import HostError, NeedsSsh, UsageError
 from nomad_testkit.targets.base import as_target, find_instances
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.calls import connect
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.missing_rules import Party, allows, dropped_by, network_acls, security_groups
+lazy from nomad_testkit.modules.ports import Port
+lazy from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 
 _TARGET = re.compile(r"(?P<to>[\w.-]+):(?P<port>\d+)(?:/(?P<protocol>tcp|udp))?", re.ASCII)
 
@@ -125,9 +124,6 @@ def _rules(cluster: Cluster, sender: Host, receiver: Host | None, to: str, port:
     """
     if not cluster.has("ec2"):
         return []
-    from nomad_testkit.cluster.missing_rules import Party, allows, dropped_by, network_acls, security_groups
-    from nomad_testkit.modules.ports import Port
-    from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 
     ec2 = as_target(cluster.target).client("ec2")
     hosts = [host for host in (sender, receiver) if host is not None]
@@ -180,7 +176,6 @@ def _listener(host: Host, port: int, protocol: str) -> Finding:
 
 
 def _connection(host: Host, address: str, port: int) -> Finding:
-    from nomad_testkit.cluster.calls import connect  # slow, and every command loads this module
 
     try:
         why = connect(host, address, port)

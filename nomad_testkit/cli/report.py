@@ -1,10 +1,8 @@
 """Show the last run, or how the durations of deployments change from run to run."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -13,9 +11,11 @@ from nomad_testkit.cli.options import Whole, setting_option
 from nomad_testkit.errors import UsageError, near_miss
 from nomad_testkit.settings.ini_files import KEYS
 from nomad_testkit.words import counted
-
-if TYPE_CHECKING:
-    from nomad_testkit.report.history.store import RunFigures
+lazy from nomad_testkit.report.history import RunHistory
+lazy from nomad_testkit.report.history.last_run import since_last
+lazy from nomad_testkit.report.history.series import compared, durations
+lazy from nomad_testkit.report.history.store import RunFigures, history_path
+lazy from nomad_testkit.report.words import format_duration, format_time, sparkline
 
 
 @main.command(short_help="Show the last run, or how long past deployments took.")
@@ -28,7 +28,11 @@ if TYPE_CHECKING:
     metavar="N",
     help="Maximum number of runs to include.",
 )
-@setting_option(KEYS["nomad_infrastructure"], metavar="NAME", help="Include only runs of the directory or bundled example of this name.")
+@setting_option(
+    KEYS["nomad_infrastructure"],
+    metavar="NAME",
+    help="Include only runs of the directory or bundled example of this name.",
+)
 @json_option
 def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
     """Show the last pytest run on this machine that deployed a cluster, compared with the previous one.
@@ -38,10 +42,6 @@ def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
 
     For an HTML report of a run, use `pytest --nomad-report FILE.html`.
     """
-    from nomad_testkit.report.history import RunHistory
-    from nomad_testkit.report.history.series import compared
-    from nomad_testkit.report.history.store import history_path
-
     path = history_path()
     runs = RunHistory(path).last(last, example=example)
     if not runs and example is not None:
@@ -57,9 +57,6 @@ def report(trend: bool, last: int, example: str | None, as_json: bool) -> None:
 
 
 def _show_last(runs: Sequence[RunFigures], *, as_json: bool) -> None:
-    from nomad_testkit.report.history.last_run import since_last
-    from nomad_testkit.report.history.series import durations
-    from nomad_testkit.report.words import format_duration, format_time
 
     run = runs[-1]
     since = since_last([run], runs).get(run.run_id, [])
@@ -75,7 +72,6 @@ def _show_last(runs: Sequence[RunFigures], *, as_json: bool) -> None:
 
 
 def _text(group: Mapping[str, Any]) -> str:
-    from nomad_testkit.report.words import format_duration, format_time, sparkline
 
     runs = group["figures"][0]["runs"]
     last, count = runs[-1], counted(len(runs), "run")

@@ -1,7 +1,5 @@
 """Judge a change before it is merged."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

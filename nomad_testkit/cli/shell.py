@@ -1,17 +1,15 @@
 """Open a Python shell on a cluster."""
 
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy import code as interpreter
 
 import click
 
 from nomad_testkit.cli.group import fail_if, main
 from nomad_testkit.cli.lookup import chosen_run, named_run, opened_cluster
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit import checks
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 
 @main.command(short_help="Open a Python shell on the cluster.")
@@ -40,20 +38,16 @@ def shell(name: str | None, command: str | None) -> None:
 
 def variables(cluster: Cluster) -> dict[str, Any]:
     """Return the variables of the shell: the cluster and every check."""
-    from nomad_testkit import checks
-
     every = {name: getattr(checks, name) for name in checks.__all__}
     return {**every, "nomad_cluster": cluster, "__name__": "__console__"}
 
 
 def run_code(code: str, names: dict[str, Any], file: str) -> bool:
     """Run code, show the error that it raises, and return whether it succeeded."""
-    import code as interpreter
-
     shown = interpreter.InteractiveInterpreter(names)
     try:
         compiled = compile(code, file, "exec")
-    except (SyntaxError, OverflowError, ValueError):
+    except SyntaxError, OverflowError, ValueError:
         shown.showsyntaxerror(file)
         return False
     try:
@@ -67,7 +61,6 @@ def run_code(code: str, names: dict[str, Any], file: str) -> bool:
 
 
 def _interact(cluster: Cluster, names: dict[str, Any]) -> None:
-    import code as interpreter
 
     try:
         import readline

@@ -1,10 +1,8 @@
 """Log in to a host, or run a command on it, with the system's ssh."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
 import click
 
@@ -13,9 +11,8 @@ from nomad_testkit.cli.lookup import chosen_run, complete_hosts, name_option, op
 from nomad_testkit.errors import NeedsSsh, TestkitError
 from nomad_testkit.ssh.keys import OPENSSH_OPTIONS
 from nomad_testkit.targets.connected.shell import OpenSsh
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.targets.login.connection import FindingSsh
 
 
 @main.command(
@@ -38,8 +35,6 @@ def ssh(name: str | None, host: str, command: tuple[str, ...]) -> None:
 
 def ssh_arguments(host: Host) -> list[str]:
     """Return the ssh command that logs in to a host. Raises NeedsSsh if this machine has no access."""
-    from nomad_testkit.targets.login.connection import FindingSsh
-
     if isinstance(host.ssh, FindingSsh):
         return ["ssh", *host.ssh.openssh_arguments()]
     if isinstance(host.ssh, OpenSsh):

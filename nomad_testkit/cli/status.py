@@ -1,10 +1,8 @@
 """Show the runs of this machine, their hosts and the agents on them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -16,10 +14,12 @@ from nomad_testkit.errors import Ec2Error, TestkitError
 from nomad_testkit.provision.existing.left_jobs import left_jobs
 from nomad_testkit.redaction import redact
 from nomad_testkit.runs.run import Run
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.faults.recovery import FoundFault, recover
+lazy from nomad_testkit.provision.terraform.stand_in import recorded_in, summary
+lazy from nomad_testkit.runs.substituted import stored_substitutions
+lazy from nomad_testkit.substitutions import closing_lines
 
 UP, IN_USE, DEPLOYING, LEFT_BEHIND, GONE, IMAGE = "up", "in use", "deploying", "left behind", "gone", "image"
 UNREADABLE = "unreadable"
@@ -59,21 +59,15 @@ def status(name: str | None, watch: bool, as_json: bool) -> None:
 
 def describe_run(run: Run) -> dict[str, Any]:
     """Describe the present state of a run in JSON's types."""
-    from nomad_testkit.runs.substituted import stored_substitutions
-
     try:
         description = run.description()
     except TestkitError as error:  # a later release may have written it; the other runs are shown all the same
         return _found(run, {}, UNREADABLE) | {"meaning": str(error), "down": [str(error)]}
     facts = _found(run, description, _state(run, description)) | {"substitutions": stored_substitutions(run.folder)}
     if facts["target"] == "embedded":
-        from nomad_testkit.provision.terraform.stand_in import recorded_in
-
         facts["only_recorded"] = recorded_in(run.folder)
     try:
         if description.get("hosts"):
-            from nomad_testkit.faults.recovery import recover
-
             with opened_cluster(run, any_release=True) as cluster:
                 # Repair only a cluster that was left up on purpose; the others will be destroyed.
                 facts["faults"] = [fault.describe() for fault in recover(cluster, dry_run=not description.get("kept"))]
@@ -153,9 +147,6 @@ def _text(run: dict[str, Any]) -> str:
         head += f", until {run['expires']}"
     if not run["hosts"]:
         return head
-    from nomad_testkit.faults.recovery import FoundFault
-    from nomad_testkit.provision.terraform.stand_in import summary
-    from nomad_testkit.substitutions import closing_lines
 
     rows = [["HOST", "STATE", "AGENTS", "ADDRESS", "PRIVATE IP", "INSTANCE", "ZONE"]]
     for host in run["hosts"]:

@@ -1,13 +1,11 @@
 """Destroy every cluster that was left up or left behind, on this machine or in an AWS account."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -24,10 +22,17 @@ from nomad_testkit.settings.durations import has_units
 from nomad_testkit.settings.ini_files import KEYS, IniFiles
 from nomad_testkit.targets.source import is_connected
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
-
-if TYPE_CHECKING:
-    from nomad_testkit.sweep.lost_runs import LostRun
-    from nomad_testkit.sweep.tag_search import Clients
+lazy from nomad_testkit.amis.withholding import sweep_images
+lazy from nomad_testkit.provision.terraform.deploy import made_by_terraform
+lazy from nomad_testkit.provision.terraform.guards.adopted import adopted_names
+lazy from nomad_testkit.provision.terraform.state_bucket import BUCKET_PREFIX, has_bucket, restored
+lazy from nomad_testkit.sweep import lost_runs
+lazy from nomad_testkit.sweep.lost_runs import LostRun
+lazy from nomad_testkit.sweep.tag_search import HOME, Clients, home_clients
+lazy from nomad_testkit.targets.aws import account
+lazy from nomad_testkit.targets.aws.account import AwsSession, home_region
+lazy from nomad_testkit.targets.aws.target import refuse_another_account
+lazy from nomad_testkit.targets.embedded.imported import images_path
 
 _HOUR = 3600
 _ACCOUNT = KEYS["nomad_aws_account"]
@@ -124,11 +129,8 @@ def sweep(
 
 def _sweep_images(outcomes: _Outcomes, *, dry_run: bool) -> None:
     """Delete what must not get into CI's cache. The workflows pack that only if this command succeeds."""
-    from nomad_testkit.targets.embedded.imported import images_path
-
     if not exists(images_path()):
         return
-    from nomad_testkit.amis.withholding import sweep_images  # which is slow to import
 
     left = sweep_images(outcomes.add, outcomes.wait or 0.0, dry_run=dry_run)
     if left and outcomes.wait is not None:
@@ -234,9 +236,6 @@ def _account_settings(given: str | None) -> Settings:
 
 def _look_at_account(named: Settings, regions: Sequence[str], endpoint_url: str | None, *, dry_run: bool) -> None:
     """Print the account to be swept. Raises UsageError unless the user has named it, or only wants a list."""
-    from nomad_testkit.targets.aws.account import AwsSession, home_region
-    from nomad_testkit.targets.aws.target import refuse_another_account
-
     identity = AwsSession(regions[0] if regions else home_region(), endpoint_url=endpoint_url).identity()
     if not dry_run:
         refuse_another_account(identity, named, done="destroyed", purpose="runs may be swept")
@@ -251,9 +250,6 @@ def _sweep_account(
     names: Sequence[str],
     endpoint_url: str | None,
 ) -> None:
-    from nomad_testkit.sweep.lost_runs import find_lost
-    from nomad_testkit.sweep.tag_search import HOME, home_clients
-    from nomad_testkit.targets.aws import account
 
     names = names or account.enabled_regions(endpoint_url=endpoint_url)
     regions = {name: account.clients(name, endpoint_url=endpoint_url) for name in names}
@@ -265,7 +261,9 @@ def _sweep_account(
         unasked.clear()
         journals = {run_id: run.journal for run_id, run in _idle_runs(endpoint_url).items()}
         was_used = {run.run_id: run for run in Run.every() if run.used}
-        old = find_lost(regions, older_than=older_than, expired=expired, journals=journals, unasked=unasked, home=home)
+        old = lost_runs.find_lost(
+            regions, older_than=older_than, expired=expired, journals=journals, unasked=unasked, home=home
+        )
         used = was_used | {run.run_id: run for run in Run.every() if run.used}
         return [run for run in old if run.run_id not in used], [used[run.run_id] for run in old if run.run_id in used]
 
@@ -307,11 +305,6 @@ def _destroy_lost(
 
     Raises TestkitError if something is left.
     """
-    from nomad_testkit.provision.terraform.deploy import made_by_terraform
-    from nomad_testkit.provision.terraform.guards.adopted import adopted_names
-    from nomad_testkit.provision.terraform.state_bucket import BUCKET_PREFIX, has_bucket, restored
-    from nomad_testkit.sweep.lost_runs import destroy_lost
-
     if local is None and Run.by_id(run.run_id) is None:
         try:
             local = restored(run.run_id, regions[next(iter(run.resources), None) or next(iter(regions))], endpoint_url)
@@ -328,8 +321,8 @@ def _destroy_lost(
             return destroy_run(local)
         finally:
             if elsewhere := {region: found for region, found in run.resources.items() if region != own}:
-                destroy_lost(replace(run, resources=elsewhere), regions, progress=say, home=home, spare=spare)
-    gone = destroy_lost(run, regions, journal=local.journal if local else None, progress=say, home=home)
+                lost_runs.destroy_lost(replace(run, resources=elsewhere), regions, progress=say, home=home, spare=spare)
+    gone = lost_runs.destroy_lost(run, regions, journal=local.journal if local else None, progress=say, home=home)
     if local is not None:
         local.forget()
     return f"{run.run_id} is destroyed: {len(gone)} resources"

@@ -1,20 +1,16 @@
 """Show the addresses of the web interfaces of Nomad and Consul."""
 
-from __future__ import annotations
-
 import getpass
 import socket
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import urlsplit
 
 from nomad_testkit.cli.env import leading_servers
 from nomad_testkit.cli.group import answer, json_option, main
 from nomad_testkit.cli.lookup import chosen_run, named_run, opened_cluster
 from nomad_testkit.errors import AgentApiError
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.runs.run import Run
 
 
 @main.command(short_help="Show the web UI addresses.")
@@ -61,7 +57,7 @@ def _ui(run: Run, cluster: Cluster) -> dict[str, Any]:
 def _this_login() -> str:
     try:
         return f"{getpass.getuser()}@{socket.gethostname()}"
-    except (KeyError, OSError):  # a user without an account, as in a container
+    except KeyError, OSError:  # a user without an account, as in a container
         return socket.gethostname()
 
 

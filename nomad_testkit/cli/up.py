@@ -1,7 +1,5 @@
 """Deploy a cluster and leave it up."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -16,14 +14,22 @@ from nomad_testkit.errors import TestkitError, UsageError, full_message
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import DEPLOYING
 from nomad_testkit.substitutions import closing_lines
+lazy from nomad_testkit import targets
+lazy from nomad_testkit.cli.down import destroy_run
+lazy from nomad_testkit.cli.status import describe_run
+lazy from nomad_testkit.deployment import lifecycle
+lazy from nomad_testkit.examples.settings import chosen_example
+lazy from nomad_testkit.interrupts import deferred
+lazy from nomad_testkit.modules.bundle import examples_dir
+lazy from nomad_testkit.provision.terraform.guards.preflight import preflight
+lazy from nomad_testkit.provision.terraform.settings import with_region
+lazy from nomad_testkit.runs.substituted import stored_substitutions
 
 NEW_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,39}")
 
 
 def complete_examples(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Complete the names of the bundled examples, and folders."""
-    from nomad_testkit.modules.bundle import examples_dir
-
     bundled = sorted(path.parent.name for path in examples_dir().glob("*/example.toml"))
     items = [CompletionItem(name) for name in bundled if name.startswith(incomplete)]
     return items or [CompletionItem(incomplete, type="dir")]
@@ -55,21 +61,14 @@ def up(example: str, name: str | None, as_json: bool, **given: Any) -> None:
     interrupted deployment is destroyed. --ami also accepts AMIs from `nomad-testkit ami build` and
     `nomad-testkit ami import`.
     """
-    from nomad_testkit.cli.status import describe_run
-    from nomad_testkit.deployment.lifecycle import deployed
-    from nomad_testkit.examples.settings import chosen_example
-    from nomad_testkit.provision.terraform.guards.preflight import preflight
-    from nomad_testkit.provision.terraform.settings import with_region
-    from nomad_testkit.targets import open_target
-
     settings = with_region(settings_of(given, example=example))
     wanted = chosen_example(settings, example)
     preflight(wanted, settings)
     with (
         left_up() as leave,
         progress() as shown,
-        open_target(settings, progress=shown) as target,
-        deployed(settings, wanted, target=target, progress=shown, name=name or "") as cluster,
+        targets.open_target(settings, progress=shown) as target,
+        lifecycle.deployed(settings, wanted, target=target, progress=shown, name=name or "") as cluster,
     ):
         run = leave(cluster.run_id)
     if as_json:
@@ -81,9 +80,6 @@ def up(example: str, name: str | None, as_json: bool, **given: Any) -> None:
 @contextmanager
 def left_up() -> Iterator[Callable[[str], Run]]:
     """Yield a function that leaves a run up, by its id; an interrupt before the end of the block destroys the run."""
-    from nomad_testkit.cli.down import destroy_run
-    from nomad_testkit.interrupts import deferred
-
     left: list[Run] = []
 
     def leave(run_id: str) -> Run:
@@ -105,7 +101,6 @@ def left_up() -> Iterator[Callable[[str], Run]]:
 
 
 def _how_to_use(run: Run) -> str:
-    from nomad_testkit.runs.substituted import stored_substitutions
 
     called = run.name or run.run_id
     description = run.description()

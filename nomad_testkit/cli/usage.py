@@ -1,7 +1,5 @@
 """Error messages for a wrong command line, each with the way to the right one."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import shlex
@@ -63,7 +61,7 @@ class Command(click.Command):
             if not isinstance(error.param, click.Argument):
                 raise
             message = f"{error.format_message()} {_about_argument(ctx, error.param)}"
-        except (click.BadParameter, click.BadOptionUsage, click.BadArgumentUsage):
+        except click.BadParameter, click.BadOptionUsage, click.BadArgumentUsage:
             raise
         except click.UsageError as error:  # click has no class for an extra argument
             _, extra, _ = self.make_parser(ctx).parse_args(words)
@@ -209,6 +207,6 @@ def _fits(ctx: click.Context, option: click.Option, value: str) -> bool:
             option.type.convert(value, option, ctx)
         else:
             return False
-    except (ValueError, click.BadParameter):
+    except ValueError, click.BadParameter:
         return False
     return True

@@ -1,7 +1,5 @@
 """Show something once, or with --watch repeatedly."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Callable

@@ -1,19 +1,14 @@
 """Why an agent has failed: the one reader of its unit's state, its own errors and its journal."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.cluster.agent_logs import last_errors
 from nomad_testkit.cluster.log_lines import FOLLOWS, Level, parse
 from nomad_testkit.errors import Cause, HostError, stable
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.host import Host, UnitState
+lazy from nomad_testkit.cluster.host import Host, UnitState
 
 AGENT_FAILED, UNIT_FAILED = "agent-failed", "unit-failed"
 _REMEDY = "correct its configuration or its unit"

@@ -1,10 +1,7 @@
 """An agent's log since its host booted, read over SSH."""
 
-from __future__ import annotations
-
 import logging
 import shlex
-from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.configuration import option_values, without_values
@@ -15,9 +12,7 @@ from nomad_testkit.files.scripts import (
     with_functions,
     with_variables,
 )
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.host import Host
 
 logger = logging.getLogger(__name__)
 

@@ -3,8 +3,6 @@
 Faults wait no further, since another fault may keep the host from joining. `operations.joining` does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from nomad_testkit.cluster.check import Verdict

@@ -1,7 +1,5 @@
 """Call a port from one of the hosts: a TCP connection, a TLS handshake, or an HTTP request."""
 
-from __future__ import annotations
-
 import http.client
 import shlex
 import socket
@@ -10,13 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from ipaddress import ip_address
-from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import NeedsAccess
 from nomad_testkit.wait import Deadline
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.host import Host
 
 CONNECT_SECONDS = 3
 NO_RESPONSE = f"no response within {CONNECT_SECONDS} s"
@@ -85,7 +80,7 @@ def request_by(
             return Response(error=f"no response within {timeout:g} s")
         except OSError as error:
             return Response(error=error.strerror or str(error))
-        except (http.client.HTTPException, ValueError):  # their messages quote the response, or a header
+        except http.client.HTTPException, ValueError:  # their messages quote the response, or a header
             return Response(error="the response is not HTTP")
 
 
@@ -97,7 +92,7 @@ def _body(response: http.client.HTTPResponse) -> bytes | None:
             if deadline.passed:
                 return None
             body += more
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
     return body
 

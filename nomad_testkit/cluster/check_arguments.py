@@ -1,7 +1,5 @@
 """Validate the arguments of a check against the types of its fields."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Hashable, Mapping
 from functools import cache
@@ -67,7 +65,7 @@ def _converted(value: object, hint: Any) -> object:
 def _hints(cls: Hashable) -> Mapping[str, Any]:
     try:
         return get_type_hints(cls)  # cached, since it evaluates each annotation
-    except (NameError, TypeError):  # a user's check may import its types for the type checker only
+    except NameError, TypeError:  # a user's check may import its types for the type checker only
         return {}
 
 

@@ -1,7 +1,5 @@
 """Units of distributions that fail on an embedded EC2, whose hosts have no kernel, clock or devices of their own."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

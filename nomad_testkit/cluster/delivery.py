@@ -3,8 +3,6 @@
 Secrets in user data would be readable with DescribeInstanceAttribute, and on the host through the metadata service.
 """
 
-from __future__ import annotations
-
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.secrets import RunSecrets
 from nomad_testkit.errors import HostError

@@ -1,7 +1,5 @@
 """When the servers of Consul and Nomad were elected, read from their journals."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import dataclass

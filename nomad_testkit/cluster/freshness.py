@@ -1,7 +1,5 @@
 """Whether what the servers report is evidence: newer than the test's last action, and not of a host that is cut off."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The groups of a run: the names of their hosts, their auto scaling groups, and why these fail to launch."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections import Counter
@@ -14,6 +12,7 @@ from nomad_testkit.errors import Cause
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import group_of
 from nomad_testkit.wait import Clock
+lazy from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 
 logger = logging.getLogger(__name__)
 
@@ -76,8 +75,6 @@ def names_alone(text: str) -> str:
 
 def largest_sizes(client: Callable[[str], Any], run_id: str) -> dict[str, int]:
     """Return the maximum size of each auto scaling group of a run, by the example's name; empty if AWS refuses."""
-    from nomad_testkit.targets.aws.errors import AWS_ERRORS
-
     try:
         return {group_of(group): int(group["MaxSize"]) for group in scaling_groups(client("autoscaling"), run_id)}
     except AWS_ERRORS:
@@ -95,8 +92,6 @@ def group_activities(client: Callable[[str], Any], run_id: str) -> Iterator[tupl
 
 def why_terminated(client: Callable[[str], Any], run_id: str, instance_id: str) -> str:
     """Return the reason for which an auto scaling group has terminated an instance; empty if none is known to have."""
-    from nomad_testkit.targets.aws.errors import AWS_ERRORS
-
     with suppress(*AWS_ERRORS):
         for _, activity in group_activities(client, run_id):
             if activity.get("Description") == f"Terminating EC2 instance: {instance_id}":
@@ -114,8 +109,6 @@ class LaunchFailures:
 
     def why(self, lacking: Collection[str], *, now: bool = False) -> str:
         """Return the last failure of each of these groups for a message, beginning with ``; ``; empty without one."""
-        from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
-
         if not lacking:
             return ""
         if now or self._clock() >= self._next:

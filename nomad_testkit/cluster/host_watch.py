@@ -4,8 +4,6 @@ Each host has one daemon thread and one SSH connection. A command on the host ch
 soon as something has failed, so that not every look needs a new session.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import threading
@@ -20,6 +18,7 @@ from nomad_testkit.errors import Cause, HostError, TestkitError, stable
 from nomad_testkit.files.scripts import script, with_functions, with_variables
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, causes_in
+lazy from nomad_testkit.targets.aws.errors import AWS_ERRORS
 
 USER_DATA_UNIT = "cloud-final.service"
 """The unit of cloud-init that runs the user data; it fails if that exits with a status other than 0."""
@@ -157,7 +156,6 @@ class HostWatch:
         return False
 
     def _has_booted(self, host: Host) -> bool:
-        from nomad_testkit.targets.aws.errors import AWS_ERRORS
 
         try:
             return self._console is not None and bool(_BOOTED.search(self._console(host)))

@@ -1,22 +1,19 @@
 """HTTP requests to a cluster's load balancers and DNS records, which only the embedded EC2's own resolver knows."""
 
-from __future__ import annotations
-
 import ipaddress
 import ssl
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import urlsplit
 
 import requests
 from requests.adapters import HTTPAdapter
+lazy from dnslib import QTYPE, DNSRecord
 
 from nomad_testkit.ec2.vpc.names import is_api_name
 from nomad_testkit.ec2.vpc.network import RESOLVER_ADDRESSES, VPC
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.ec2.handle import EmbeddedEc2
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.ec2.handle import EmbeddedEc2
 
 _TIMEOUT = 30.0
 
@@ -49,8 +46,6 @@ def _cloud(cluster: Cluster) -> EmbeddedEc2 | None:
 
 def _address(ec2: EmbeddedEc2, name: str) -> str | None:
     """Return this machine's address for a name; None unless it leads into the cloud."""
-    from dnslib import QTYPE, DNSRecord
-
     resolver = ec2.public_address(RESOLVER_ADDRESSES[1])
     reply = DNSRecord.parse(DNSRecord.question(name).send(resolver, tcp=True, timeout=_TIMEOUT))
     found = [str(record.rdata) for record in reply.rr if record.rtype == QTYPE.A]

@@ -1,7 +1,5 @@
 """End a wait for agents that the cloud keeps apart: they would retry for ever, and their units never fail."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Find the errors in what an agent has printed, as text or as JSON."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable
@@ -115,7 +113,7 @@ def _as_text(line: str) -> str:
         head = f"{fields.get('@timestamp', '')} [{fields['@level'].upper()}] {fields.get('@module', 'agent')}"
         rest = " ".join(f"{key}={value}" for key, value in fields.items() if not key.startswith("@"))
         return f"{head}: {fields['@message']}" + (f": {rest}" if rest else "")
-    except (ValueError, KeyError, AttributeError):
+    except ValueError, KeyError, AttributeError:
         return line
 
 

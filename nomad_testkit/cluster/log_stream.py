@@ -1,17 +1,12 @@
 """What agents log from now on, as their own APIs send it: the only way to their logs on a host without SSH."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.cluster.state import found_on
 from nomad_testkit.errors import TestkitError
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
 
 LEVEL = "debug"
 """At ``info`` an idle agent logs nothing for minutes."""

@@ -1,7 +1,5 @@
 """Keep the clean-up after a failure from waiting, job after job, for a leader that does not come."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nomad_testkit.errors import WaitTimeout

@@ -1,16 +1,12 @@
 """Which host a gossip member, a node or a service instance is on. An image may name its agents in any way."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 from nomad_testkit.agents.agent import node_name, serf_status
 from nomad_testkit.cluster.answers import HostRef
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.host import Host
 
 Row = Mapping[str, Any]
 """An entry of GET /v1/agent/members, of Nomad's GET /v1/nodes, or of Consul's GET /v1/catalog/nodes."""

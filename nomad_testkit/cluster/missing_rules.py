@@ -5,8 +5,6 @@ https://developer.hashicorp.com/nomad/docs/install/production/requirements#ports
 https://developer.hashicorp.com/consul/docs/install/ports.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import logging
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence

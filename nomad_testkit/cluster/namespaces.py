@@ -1,14 +1,12 @@
 """A test's own Nomad namespace, which is deleted with all that is left in it."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 from urllib.parse import quote
 
 from nomad_testkit.errors import AgentApiError, UsageError, WaitTimeout
@@ -17,12 +15,10 @@ from nomad_testkit.jobs.job import STOP_WITHIN, Job
 from nomad_testkit.jobs.owner import OWNER, Owner
 from nomad_testkit.jobs.stopping import SUBMISSION
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, wait_until
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.cluster.lost_quorum import LostQuorum
-    from nomad_testkit.jobs.postponed import PostponedStops
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.lost_quorum import LostQuorum
+lazy from nomad_testkit.jobs.postponed import PostponedStops
 
 _NAME = re.compile(r"[A-Za-z0-9-]{1,100}")
 """Nomad allows 128 of these characters, and the prefix and the suffix need some."""

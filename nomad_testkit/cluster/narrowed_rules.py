@@ -1,7 +1,5 @@
 """The inbound rules that a run has narrowed in an account. Whatever judges the team's rules reads them as written."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass

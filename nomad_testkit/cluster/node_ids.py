@@ -1,7 +1,5 @@
 """The ids that agents give themselves when they first start, read on their hosts, and hosts that have the same one."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ Nomad's servers list a dead client as ready until it misses a heartbeat, and for
 (`failover_heartbeat_ttl`). Its allocations count as running meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

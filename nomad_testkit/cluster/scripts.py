@@ -1,21 +1,16 @@
 """Run a program on this machine against a cluster, with the environment of `nomad-testkit env`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.cluster.shell_environment import process_environment
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.base import as_target
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 _LAST_LINES, _LAST_BYTES = 5, 1 << 16
 # The first line waits for the end of our pipe, which comes however this process exits, and kills the process group.

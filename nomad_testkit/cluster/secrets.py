@@ -3,27 +3,22 @@
 The CA's key is never stored: once the deploying process has ended, nobody can issue another certificate.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import secrets
 import uuid
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.agents.credentials import Credentials, Https
 from nomad_testkit.errors import TestkitError, errors_as
 from nomad_testkit.files.private import create_private, write_private
 from nomad_testkit.redaction import HIDDEN, remember
 from nomad_testkit.targets.login.description import Login
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
-    from nomad_testkit.examples.roles import Roles
-    from nomad_testkit.examples.security import Security
-    from nomad_testkit.targets.network import Instance
+lazy from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
+lazy from nomad_testkit.examples.roles import Roles
+lazy from nomad_testkit.examples.security import Security
+lazy from nomad_testkit.targets.network import Instance
 
 CA = "ca.pem"
 KIT_CERT, KIT_KEY = "kit.pem", "kit-key.pem"
@@ -83,8 +78,6 @@ class RunSecrets:
         authority = None
         values: dict[str, str] = {}
         if security.tls:
-            from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
-
             authority = CertificateAuthority("nomad_testkit cluster CA")
             kit = authority.issue(["nomad-testkit"])
             values |= {CA: authority.cert_pem, KIT_CERT: kit.cert_pem, KIT_KEY: kit.key_pem}

@@ -1,7 +1,5 @@
 """The environment in which `nomad`, `consul` and `aws` reach a run's cluster and cloud."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil
@@ -9,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from typing import Any, Protocol, cast
 from urllib.parse import urlsplit
 
 from nomad_testkit.agents.access import SHELL
@@ -21,10 +19,13 @@ from nomad_testkit.ec2.aws_variables import ENFORCING, bypassing
 from nomad_testkit.errors import TestkitError, os_errors_as
 from nomad_testkit.ssh.forwarding import LOOPBACK
 from nomad_testkit.targets.source import CONNECTED, Source
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.targets.connected.source import ConnectedSource
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.downloads.agents.sources import cached_agent
+lazy from nomad_testkit.downloads.cache import Cache
+lazy from nomad_testkit.targets.connected.connection import Connection
+lazy from nomad_testkit.targets.connected.credentials import foreign_variables
+lazy from nomad_testkit.targets.connected.environment import ADDRESS, LOGIN, TOKEN, address_of, options_of
+lazy from nomad_testkit.targets.connected.source import ConnectedSource
 
 THROUGH_SERVER = Path(__file__).with_name("through_server")
 """The folder of a `nomad` that does not call clients at their private addresses."""
@@ -157,10 +158,6 @@ def shell_environment(
 
 def _connected(target: Mapping[str, Any]) -> ShellEnvironment:
     """Return the addresses of a cluster that `connect` found; its own credentials stay where the user has them."""
-    from nomad_testkit.targets.connected.connection import Connection
-    from nomad_testkit.targets.connected.credentials import foreign_variables
-    from nomad_testkit.targets.connected.environment import ADDRESS, LOGIN, TOKEN, address_of, options_of
-
     connection = Connection.from_description(target)
     values = {"NOMAD_REGION": connection.region, "NOMAD_NAMESPACE": connection.namespace}
     unset: list[str] = []
@@ -213,9 +210,6 @@ def behind_ssh(cluster: OpenCluster, agent: AgentName, url: str) -> Host | None:
 
 def cached_programs(cluster: OpenCluster) -> tuple[Path, ...]:
     """List the cache's folders of the agents in the versions that `cluster` runs."""
-    from nomad_testkit.downloads.agents.sources import cached_agent
-    from nomad_testkit.downloads.cache import Cache
-
     folders = []
     for name in cluster.agents:
         with suppress(TestkitError):  # the agent does not answer, or the cache cannot be read

@@ -1,7 +1,5 @@
 """What the hosts of an embedded EC2 only simulated, and so did not test."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 
@@ -12,6 +10,7 @@ from nomad_testkit.events import Progress
 from nomad_testkit.runs.tags import RUN_TAG, tag_value
 from nomad_testkit.targets.base import as_target, find_instances
 from nomad_testkit.targets.source import Source
+lazy from nomad_testkit.targets.aws.errors import AWS_ERRORS
 
 logger = logging.getLogger(__name__)
 
@@ -58,8 +57,6 @@ def _by_host(target: Source) -> Mapping[str, Mapping[str, Iterable[str]]]:
 
 def _by_kind(target: Source, counts: Callable[[str, str], bool]) -> dict[str, set[str]]:
     """Merge the records of the hosts that `counts` accepts by their instance id and the id of their run."""
-    from nomad_testkit.targets.aws.errors import AWS_ERRORS
-
     merged: dict[str, set[str]] = {}
     if not (hosts := _by_host(target)):
         return merged

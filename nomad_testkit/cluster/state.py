@@ -4,25 +4,21 @@ Whatever shows a cluster reads it here: `status`, `describe`, the report, and th
 Nothing of it is stored: what a kept cluster is found by is in `runs.record`.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.agent import AGENTS, AgentName, serf_status
 from nomad_testkit.cluster.matching import HostIndex, Row
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.wait import Deadline
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.examples.roles import Roles
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.examples.roles import Roles
 
 BOUND_SECONDS = 5.0
 """For all questions together; later answers are ignored."""

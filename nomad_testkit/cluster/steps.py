@@ -1,7 +1,5 @@
 """The steps of an operation, which the report draws and to which `traffic` attributes lost requests."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterator

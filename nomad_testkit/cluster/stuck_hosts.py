@@ -1,7 +1,5 @@
 """Summarise where each host got stuck if a cluster does not become ready; the summary is part of the error."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import threading

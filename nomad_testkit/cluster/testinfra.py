@@ -3,17 +3,13 @@
 # testinfra has no annotations that mypy could follow.
 # mypy: disallow-subclassing-any=False
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from testinfra.backend.base import BaseBackend
 from testinfra.host import Host
+lazy from testinfra.backend.base import CommandResult
 
-if TYPE_CHECKING:
-    from testinfra.backend.base import CommandResult
-
-    from nomad_testkit.ssh import SshConnection
+lazy from nomad_testkit.ssh import SshConnection
 
 
 class SshBackend(BaseBackend):

@@ -1,7 +1,5 @@
 """When each host of a deployment reached each phase of its boot."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

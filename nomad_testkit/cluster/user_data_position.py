@@ -1,7 +1,5 @@
 """Find the command in which a script of the user data waits, and quote it without secrets."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 

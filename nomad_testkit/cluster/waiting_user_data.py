@@ -3,8 +3,6 @@
 These are observations, and end no wait: user data may take long and still succeed. No agent gets a request.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import time

@@ -1,7 +1,5 @@
 """The state of a cluster's boot: the source of the progress display and of the timeline."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Connect to a cluster that was there before: find its hosts, and record them as a run that is never destroyed."""
 
-from __future__ import annotations
-
 import logging
 import os
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Evidence of a failure: logs and API responses of hosts, agents and instances, in owner-only files."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

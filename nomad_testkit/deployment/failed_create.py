@@ -1,7 +1,5 @@
 """Explain a failed creation of machines by the logs of those that exist: a provisioner may have waited for them."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The files of a host's failed and crashing units, masked as `ami diff` masks them."""
 
-from __future__ import annotations
-
 import base64
 
 from nomad_testkit.cluster.host import Host

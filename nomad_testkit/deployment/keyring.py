@@ -5,8 +5,6 @@ that pause. So its process is held until the key exists, as a busy machine might
 reached a server by itself: one that starts too early and never retries is not held, and still fails.
 """
 
-from __future__ import annotations
-
 import shlex
 from contextlib import ExitStack, closing, suppress
 

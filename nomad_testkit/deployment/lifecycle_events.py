@@ -1,7 +1,5 @@
 """Emit a cluster's events: deploying, ready or failed, and its state at the beginning and at the end of its use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict

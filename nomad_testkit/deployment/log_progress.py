@@ -1,7 +1,5 @@
 """Show the steps and the long waits that the package logs as lines of progress, for pytest and the command line."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Iterator

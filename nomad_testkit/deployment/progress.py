@@ -1,21 +1,19 @@
 """Show progress as lines, and on a terminal a live area below them with one line a host."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING, TextIO
+from typing import TextIO
+lazy import io
+
+lazy from rich.console import Console, ConsoleDimensions, Group, RenderableType
+lazy from rich.live import Live
+lazy from rich.text import Text
 
 from nomad_testkit.cluster.timeline import BOOTING, CONSUL_JOINED, NOMAD_READY, PENDING, PHASES, USER_DATA
-
-if TYPE_CHECKING:
-    from rich.console import Console, RenderableType
-    from rich.text import Text
-
-    from nomad_testkit.deployment.boot import Boot, BootView, HostRow
-    from nomad_testkit.events import Progress
+lazy from nomad_testkit.deployment.boot import Boot, BootView, HostRow
+lazy from nomad_testkit.events import Progress
 
 PREFIX = "nomad_testkit: "
 
@@ -71,7 +69,6 @@ class LiveProgress:
         if file is None:
             yield
             return
-        from rich.live import Live
 
         console = _console(file, color=self._color)
         live = Live(
@@ -122,7 +119,7 @@ def duplicate(stream: TextIO) -> TextIO | None:
         if not stream.isatty():
             return None
         return _forgiving_terminal(os.dup(stream.fileno()), stream.encoding)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
@@ -131,8 +128,6 @@ def render(view: BootView, width: int, height: int, *, ascii_only: bool = False)
 
     If there is no room for every host, those that are ready are left out first.
     """
-    from rich.console import Group
-
     times = f"{view.elapsed:.0f} s so far, at most {view.left:.0f} s more"
     head = [f"{view.title}: {times}"] if len(view.title) + 2 + len(times) < width else [view.title, times]
     foot = [_text(f"{count} of {group} not launched yet", "dim") for group, count in view.missing.items()]
@@ -176,13 +171,11 @@ def _columns(rows: Sequence[Sequence[Text]]) -> list[Text]:
 
 
 def _text(content: str, style: str = "") -> Text:
-    from rich.text import Text
 
     return Text(content.replace("\n", " "), style, no_wrap=True, overflow="ellipsis")
 
 
 def _console(file: TextIO, *, color: bool) -> Console:
-    from rich.console import Console, ConsoleDimensions
 
     class Terminal(Console):
         """A console that never hides the cursor, so that nothing has to restore it, and knows its own size."""
@@ -195,7 +188,7 @@ def _console(file: TextIO, *, color: bool) -> Console:
             # rich asks the standard streams, which pytest has replaced by files.
             try:
                 columns, lines = os.get_terminal_size(file.fileno())
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 columns = lines = 0
             return ConsoleDimensions(columns or 80, lines or 25)
 
@@ -209,7 +202,6 @@ def _console(file: TextIO, *, color: bool) -> Console:
 
 def _forgiving_terminal(descriptor: int, encoding: str) -> TextIO:
     """Open a terminal whose write errors are ignored: it may be closed at any time."""
-    import io
 
     class File(io.TextIOWrapper):
         def write(self, text: str) -> int:

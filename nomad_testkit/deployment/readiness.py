@@ -1,14 +1,12 @@
 """Wait from the first instance to a ready cluster, phase by phase; fail at once if it can no longer become ready."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.agents.agent import AgentName
@@ -37,8 +35,6 @@ from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
 from nomad_testkit.targets.base import Target, as_target, find_instances, is_real_account
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Broken, Ok, Pending, either, wait_until
-
-T = TypeVar("T")
 
 HOSTS_UP, CONSUL_LEADER, NOMAD_LEADER, CLIENTS_READY = "hosts up", "Consul leader", "Nomad leader", "clients ready"
 LEADERS: Mapping[AgentName, str] = {"consul": CONSUL_LEADER, "nomad": NOMAD_LEADER}
@@ -203,7 +199,7 @@ class Readiness:
             Cause("joined-another-cluster", remedy=remedy),
         )
 
-    def phase(
+    def phase[T](
         self, name: str, probe: Callable[[], Ok[T] | Pending | Broken], explain: Callable[[], str] = lambda: ""
     ) -> T:
         """Wait for a probe while no host fails. Raise BrokenError or WaitTimeout, with the logs of the stuck hosts."""

@@ -1,7 +1,5 @@
 """Stop a deployment whose agents have joined hosts that are not the run's, and take them out of that cluster."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """Let the user behind sudo use a cluster that is left up on the embedded EC2."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A run's end: on every exit, collect the evidence of a failure, then destroy the run or leave it up."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

@@ -1,7 +1,5 @@
 """Debian's archives for the base image: those that this machine downloads from, and those that its hosts can use."""
 
-from __future__ import annotations
-
 import os
 import platform
 import re
@@ -71,7 +69,7 @@ def _used_by_apt(kind: str) -> list[str]:
     try:
         listed = programs.complete("apt-get", "update", "--print-uris")
         release = platform.freedesktop_os_release()
-    except (OSError, TestkitError):
+    except OSError, TestkitError:
         return []
     if release.get("ID") != "debian":
         return []

@@ -1,7 +1,5 @@
 """Architectures of processors, by the names that Go, Debian and OCI have for them, such as ``amd64``."""
 
-from __future__ import annotations
-
 import platform
 
 SUPPORTED = {"x86_64": "amd64", "aarch64": "arm64"}

@@ -1,7 +1,5 @@
 """The base image: Debian bookworm with systemd, sshd and cloud-init, made by mmdebstrap."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import platform

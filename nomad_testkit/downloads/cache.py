@@ -1,7 +1,5 @@
 """The user's cache of everything that is slow to make: made once, and checked before each use."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json
@@ -94,7 +92,7 @@ class Cache:
                 damage = _damage(content, facts["files"])
             except FileNotFoundError:
                 return None
-            except (ValueError, KeyError, TypeError, AttributeError):
+            except ValueError, KeyError, TypeError, AttributeError:
                 damage = "its manifest cannot be read"
         if not damage:
             return content

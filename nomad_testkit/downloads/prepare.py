@@ -1,7 +1,5 @@
 """Make everything slow that a first deployment needs at the same time: Consul, Nomad and the base image."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys
@@ -74,7 +72,7 @@ def make_missing(settings: Settings, *, cache: Cache, progress: Progress) -> Non
 
     def report(line: str) -> None:
         nonlocal pause
-        with suppress(OSError), log.open("a", encoding="utf-8") as file:  # the cache explains why it cannot write
+        with suppress(OSError), log.open("a") as file:  # the cache explains why it cannot write
             print(time.strftime("%F %T"), redact(line), file=file)
         if line.startswith(_STEPS):
             if not pause.passed:
@@ -146,7 +144,7 @@ def _main() -> int:
         settings = Settings.load(environ=os.environ)
         if settings.target == "embedded":
             make_missing(settings, cache=Cache(), progress=lambda line: print(f"nomad_testkit: {line}", flush=True))
-    except (KeyboardInterrupt, TestkitError):
+    except KeyboardInterrupt, TestkitError:
         return 1  # a suite that needs it says why
     return 0
 

@@ -4,8 +4,6 @@ Go and py-rattler wait for ever on a connection that has gone silent, and pip gi
 the standard library, and runs with Python 3.9.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

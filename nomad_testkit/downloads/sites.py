@@ -1,7 +1,5 @@
 """What the downloads of releases and of source images share."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

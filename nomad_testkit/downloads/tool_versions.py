@@ -1,7 +1,5 @@
 """The versions of Packer, OpenTofu and Vault that are downloaded by default, and their digests."""
 
-from __future__ import annotations
-
 VAULT_VERSION = "1.21.4"
 """The version of the dev server, unless PATH has a Vault."""
 PACKER_VERSION = "1.15.1"

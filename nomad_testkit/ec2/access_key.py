@@ -1,7 +1,5 @@
 """The access key of a cloud's owner: generated for each cloud, and never valid on AWS."""
 
-from __future__ import annotations
-
 import secrets
 import string
 from dataclasses import dataclass, field

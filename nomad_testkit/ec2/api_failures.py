@@ -4,8 +4,6 @@ SDKs retry silently, so these entries are often the only trace of why a later ca
 requests, which may be secret. Unexpected exceptions in any of the cloud's processes are entries too.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import sys

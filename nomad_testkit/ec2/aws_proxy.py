@@ -3,8 +3,6 @@
 Packer 1.6 and version 4 of Terraform's AWS provider, for example, ignore AWS_ENDPOINT_URL, and would ask AWS itself.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import hmac

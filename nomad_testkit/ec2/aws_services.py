@@ -4,8 +4,6 @@ Every service of moto is offered, unless it is in `REFUSED`. One that `SERVICES`
 This module does not import moto, so that other processes than the cloud's can read it.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from fnmatch import fnmatchcase

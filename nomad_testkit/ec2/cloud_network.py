@@ -3,8 +3,6 @@
 Only root of this machine can enter that namespace. The user behind sudo asks the cloud for a socket in it.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import socket

@@ -6,8 +6,6 @@ A connection that has asked for a lease keeps the cloud alive. The kernel closes
 happens, and the cloud ends with its last lease.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket
@@ -110,7 +108,7 @@ def description_of(cloud: Path) -> Mapping[str, Any]:
     """Return the description in a cloud's folder; empty if it cannot be read, as while the cloud starts or ends."""
     try:
         return dict(json.loads((cloud / DESCRIPTION).read_text()))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return {}
 
 
@@ -140,7 +138,7 @@ class Connection:
         except OSError as error:
             self._socket.close()
             raise Ec2Error(f"no embedded cloud answers at {state_dir}: {error}") from error
-        self._lines = self._socket.makefile("r", encoding="utf-8")
+        self._lines = self._socket.makefile("r")
         keep_from_children(self)
 
     def ask(self, operation: str, **arguments: object) -> Mapping[str, Any]:

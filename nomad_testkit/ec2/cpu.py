@@ -1,7 +1,5 @@
 """CPU time by owner: the processes of a cloud by kind, and the threads of its own process."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ A cloud has ended only when its warden has. Release 0.2 took the clouds of 0.1 f
 sockets: their hosts run on until the warden is killed.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import signal

@@ -3,8 +3,6 @@
 The requests hold no lease: a cloud that is still starting would end when its first lease is given back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import asdict

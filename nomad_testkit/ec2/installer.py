@@ -3,8 +3,6 @@
 The warden does it for the cloud, which has no way to a mirror, and whose end would kill dpkg halfway.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

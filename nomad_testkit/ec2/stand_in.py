@@ -4,8 +4,6 @@ The request itself says so, by a product in its user agent. Other clients of the
 existing instances were launched with.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@
 When either ends, the kernel ends all hosts, unmounts their disks and removes the network.
 """
 
-from __future__ import annotations
-
 import gc
 import inspect
 import json
@@ -18,7 +16,7 @@ import threading
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit import programs
 from nomad_testkit.ec2.api_failures import LOG_FORMAT, log_crash, log_uncaught
@@ -41,10 +39,19 @@ from nomad_testkit.ec2.vpc.network import (
 )
 from nomad_testkit.errors import NEEDS_ROOT, TestkitError
 from nomad_testkit.files.formats import this_release
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.registry.front import RegistryFront
-    from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
+lazy from nomad_testkit.ec2.api.moto_loading import prepare_moto
+lazy from nomad_testkit.ec2.api.server import ApiServer
+lazy from nomad_testkit.ec2.api.service import CloudApi
+lazy from nomad_testkit.ec2.imds.server import MetadataService
+lazy from nomad_testkit.ec2.machines.isolation import IdPool, Isolation
+lazy from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
+lazy from nomad_testkit.ec2.machines.registry import Machines
+lazy from nomad_testkit.ec2.machines.runtime import Cloud
+lazy from nomad_testkit.ec2.machines.sizes import HostSizes
+lazy from nomad_testkit.ec2.registry.front import RegistryFront
+lazy from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
+lazy from nomad_testkit.ec2.vpc.names import private_domain
+lazy from nomad_testkit.ec2.vpc.resolver import Resolver
 
 log = logging.getLogger(__name__)
 
@@ -135,20 +142,8 @@ class Supervisor:
         _FOLDER.mkdir()
 
     def _serve(self) -> None:
-        # These imports are slow. By now the namespaces exist, and connections can queue at the control socket.
-        from nomad_testkit.ec2.api.moto_loading import prepare_moto
-
+        # The lazy imports are slow. By now the namespaces exist, and connections can queue at the control socket.
         prepare_moto(self._config.region)
-        from nomad_testkit.ec2.api.service import CloudApi
-        from nomad_testkit.ec2.imds.server import MetadataService
-        from nomad_testkit.ec2.machines.isolation import IdPool, Isolation
-        from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
-        from nomad_testkit.ec2.machines.registry import Machines
-        from nomad_testkit.ec2.machines.runtime import Cloud
-        from nomad_testkit.ec2.machines.sizes import HostSizes
-        from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
-        from nomad_testkit.ec2.vpc.names import private_domain
-        from nomad_testkit.ec2.vpc.resolver import Resolver
 
         config = self._config
         images = ImageStore(_FOLDER / "images", config.images)
@@ -222,9 +217,6 @@ class Supervisor:
 
     def _registry(self, ca: CertificateAuthority, explain: Callable[[str, str], None]) -> RegistryFront:
         """Return the container registry as hosts see it, and add its operations; no process starts yet."""
-        from nomad_testkit.ec2.api.server import ApiServer
-        from nomad_testkit.ec2.registry.front import RegistryFront
-
         config, skopeo = self._config, None
         if config.has_internet:
             address = self._addresses.public(API_ADDRESS)
@@ -252,7 +244,7 @@ class Supervisor:
     def _talk(self, connection: socket.socket) -> None:
         leased = False
         try:
-            with connection, connection.makefile("rw", encoding="utf-8") as lines:
+            with connection, connection.makefile("rw") as lines:
                 is_owner = peer_of(connection) == os.geteuid()
                 for line in lines:
                     request = json.loads(line)
@@ -267,7 +259,7 @@ class Supervisor:
                         answer = self._answer(request)
                     lines.write(json.dumps(answer) + "\n")
                     lines.flush()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass  # the client is gone; closing the file fails again on the unwritten answer
         finally:
             if leased:

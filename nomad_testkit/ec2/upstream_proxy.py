@@ -1,7 +1,5 @@
 """Connect to a host as the user's environment says: directly, or through an HTTP, HTTPS or SOCKS 5 proxy."""
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import socket
@@ -9,6 +7,9 @@ from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult, unquote, urlsplit
+
+lazy from python_socks import ProxyError, ProxyType
+lazy from python_socks.sync import Proxy
 
 from nomad_testkit.downloads.tls import tls_context
 from nomad_testkit.errors import errors_as
@@ -74,8 +75,6 @@ class UpstreamProxy:
         return connection
 
     def _socks_tunnel(self, host: str, port: int) -> socket.socket:
-        from python_socks import ProxyError, ProxyType
-        from python_socks.sync import Proxy
 
         user, password = map(_AnyText, self._login) if self.url.username else (None, None)
         address = self.url.hostname or "localhost", self.url.port or _PORTS[self.url.scheme]

@@ -3,8 +3,6 @@
 That is the cgroups, the folder with the control socket, and the claim to an index.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """A declared cluster: an example.toml that lists only a team's clients. The rest comes from a bundled example."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

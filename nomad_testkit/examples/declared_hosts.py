@@ -1,7 +1,5 @@
 """Expand a declared cluster into the tables and the user data of an ordinary example."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any
@@ -33,7 +31,7 @@ _DOCKER_PLUGIN = """plugin "docker" {
 
 def tables_of(declared: DeclaredCluster) -> dict[str, Any]:
     """Return an example.toml with a group for each table of clients. Its groups name no scripts."""
-    document = parse_toml((examples_dir() / _WITH_DOCKER / FILE).read_text(encoding="utf-8"))
+    document = parse_toml((examples_dir() / _WITH_DOCKER / FILE).read_text())
     variables = {name: table for name, table in document["variables"].items() if name not in _DECLARED_INSTEAD}
     for name, default in _DEFAULTS.items():
         variables[name]["default"] = default

@@ -1,7 +1,5 @@
 """Examples: a folder whose example.toml, or Terraform configuration, describes the groups of hosts of a cluster."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import re

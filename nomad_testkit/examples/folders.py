@@ -1,7 +1,5 @@
 """Where an example is: a bundled one, or a folder with an example.toml or a Terraform configuration."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from nomad_testkit.errors import ExampleError, near_miss

@@ -1,7 +1,5 @@
 """The private key that a user brings to log in to hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from nomad_testkit.examples.tables import example_error

@@ -1,7 +1,5 @@
 """Which groups of hosts run which agents."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What an example demands of its agents in the table [security]: TLS, encrypted gossip, ACLs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

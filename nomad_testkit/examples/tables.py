@@ -1,19 +1,15 @@
 """Tables of an example.toml, read into dataclasses: their fields say which keys and types a table may have."""
 
-from __future__ import annotations
-
 import dataclasses
 import typing
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.errors import ExampleError, near_miss
 from nomad_testkit.settings.durations import FORMS, parse_duration
 from nomad_testkit.settings.type_hints import fits
 from nomad_testkit.words import cut_end
-
-T = TypeVar("T")
 
 _EXPECTED: Mapping[Any, str] = {
     str: "a string",
@@ -52,7 +48,7 @@ def toml_type(value: object) -> str:
     return f"{kind} {cut_end(shown, 80)}"
 
 
-def read_table(file: Path, key: str, type_: type[T], table: object, *, owner: str = "") -> T:
+def read_table[T](file: Path, key: str, type_: type[T], table: object, *, owner: str = "") -> T:
     """Read a table into the dataclass `type_`; `owner` is named where a required key is missing.
 
     Raise ExampleError for a key that is unknown or missing, and for a value of another type.

@@ -4,8 +4,6 @@
 ...     nomad_cluster.require(...)
 """
 
-from __future__ import annotations
-
 from nomad_testkit.faults import agent_config, balancers, changes, scaling  # noqa: F401 (they register their undos)
 from nomad_testkit.faults.fault import Fault
 from nomad_testkit.faults.injector import Faults

@@ -1,7 +1,5 @@
 """Give agents one more configuration file for a while."""
 
-from __future__ import annotations
-
 import posixpath
 import shlex
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Faults of an agent, by systemd on its host: stopped, killed, frozen."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

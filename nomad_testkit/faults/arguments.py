@@ -1,7 +1,5 @@
 """Checks of the arguments of faults and operations, which fail before anything is done."""
 
-from __future__ import annotations
-
 import math
 
 from nomad_testkit.errors import UsageError

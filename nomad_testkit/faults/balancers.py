@@ -3,8 +3,6 @@
 A balancer is the ARN of a target group, or the name of a classic load balancer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Changes that operations make for a while, and how they are undone: drains, protected instances, test data."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A wrong clock."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A full disk: one file takes all free space, in a small file system if the disk has much of it."""
 
-from __future__ import annotations
-
 import secrets
 import shlex
 from collections.abc import Sequence
@@ -120,5 +118,3 @@ def _script(host: Host, text: str, **variables: str) -> str:
 def _free(host: Host, folder: str) -> int:
     shown = host.run(f"stat -f -c '%a %S' {shlex.quote(folder)}", sudo=True).stdout.split()
     return int(shown[0]) * int(shown[1])
-
-

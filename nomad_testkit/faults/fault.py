@@ -1,7 +1,5 @@
 """One fault: something that is done to hosts for the time of a `with` block."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Tell the cluster's log which hosts a fault affects, and which agents it cuts off, so that checks go by the host."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Sequence
 from functools import partial

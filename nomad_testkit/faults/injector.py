@@ -1,7 +1,5 @@
 """`Faults`, which has a method for each kind of fault."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """Faults of whole instances, by the EC2 API: rebooted, stopped, terminated."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import partial

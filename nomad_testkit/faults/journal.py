@@ -1,7 +1,5 @@
 """The journal of a process's faults: written before each fault is made, and removed once all are undone."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import threading

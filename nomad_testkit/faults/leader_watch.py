@@ -1,7 +1,5 @@
 """Watch whether a cluster ever has two leaders, by asking every server all the time."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterable, Iterator, Sequence

@@ -7,8 +7,6 @@ only packets from the cluster's own hosts are dropped, so SSH from this machine 
 found SSH may come from one of them, so it is let through.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import secrets
 from collections.abc import Callable, Mapping, Sequence

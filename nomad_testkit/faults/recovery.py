@@ -1,7 +1,5 @@
 """Undo the faults that killed processes have left in a cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """How faults are undone: by the process that made them or, if that was killed, by another one."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Changes that a rollout makes to auto scaling groups for a while, and how they are undone."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Delayed packets: by netem if the host's kernel has it, else by a program on the host."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Each store has one register, to which one thread writes increasing numbers by ch
 takes effect later can therefore not overwrite a newer one: a value below the last acknowledged number is a lost write.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 import time

@@ -1,7 +1,5 @@
 """Folders that may not exist yet: their disk, and whether they can be written."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

@@ -4,8 +4,6 @@ The kernel releases a lock or connection when the last process that has it open 
 multiprocessing, may outlive its parent and would keep an unused cloud up.
 """
 
-from __future__ import annotations
-
 import os
 import weakref
 from typing import Protocol

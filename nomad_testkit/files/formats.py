@@ -5,27 +5,23 @@ fields that they do not know, and have a default for those that are missing. The
 would misread the file.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
+lazy from importlib import metadata
 
 from nomad_testkit.errors import TestkitError
 
 FORMAT, RELEASE = "format", "release"
 UNREADABLE = (OSError, ValueError, KeyError, TypeError, AttributeError)
 """The errors from reading a damaged file, or from using its facts."""
-T = TypeVar("T")
 
 
 @functools.cache
 def this_release() -> str:
     """Return the version of the installed package."""
-    from importlib import metadata
-
     try:
         return metadata.version("nomad-testkit")
     except metadata.PackageNotFoundError:  # a checkout on PYTHONPATH
@@ -44,7 +40,7 @@ def read_facts(path: Path, error: type[TestkitError] = TestkitError) -> dict[str
     return facts
 
 
-def read_stored(
+def read_stored[T](
     path: Path, parse: Callable[[dict[str, Any]], T], *, error: type[TestkitError] = TestkitError, remedy: str = ""
 ) -> T | None:
     """Parse the facts of a stored JSON file; None if it is missing. Raise `error` if it is damaged or too new."""

@@ -1,12 +1,11 @@
 """File locks, which the kernel releases however a process ends."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+lazy import fcntl
 
 from nomad_testkit.files.forks import keep_from_children
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
@@ -38,7 +37,6 @@ class FileLock:
         """Take the lock if it is free. Raises FileNotFoundError if `create` is off and the file is missing."""
         if self.held:
             return True
-        import fcntl  # missing on Windows, where the plugin must not disturb a run that deploys nothing
 
         descriptor = os.open(self.path, os.O_RDONLY | os.O_CREAT * self.create | os.O_CLOEXEC, 0o600)
         try:

@@ -1,7 +1,5 @@
 """End a program in good order, or remove a directory, when the process that needs it is killed."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

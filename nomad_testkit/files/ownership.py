@@ -1,11 +1,11 @@
 """Leave what root writes into a user's directory to that user, who has to read, commit and delete it."""
 
-from __future__ import annotations
-
 import os
 import stat
 from contextlib import suppress
 from pathlib import Path
+
+lazy from nomad_testkit.files.state import state_path
 
 
 def inherit_owner(*paths: Path) -> None:
@@ -19,7 +19,6 @@ def return_to_caller(path: Path) -> None:
     caller = os.environ.get("SUDO_UID")
     if caller is None or caller != str(path.parent.stat().st_uid):
         return
-    from nomad_testkit.files.state import state_path
 
     if not path.resolve().is_relative_to(state_path().resolve()):
         inherit_owner(path)
@@ -38,7 +37,7 @@ def replace_user_file(path: Path, text: str) -> None:
     part = path.with_name(f"{path.name}.{os.getpid()}.part")
     existing = path.stat() if path.exists() else None
     try:
-        with part.open("x", encoding="utf-8") as file:
+        with part.open("x") as file:
             os.fchmod(file.fileno(), stat.S_IMODE(existing.st_mode) if existing else 0o600)
             file.write(text)
         _own_like(part, existing or path.parent.stat())

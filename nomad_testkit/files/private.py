@@ -1,7 +1,5 @@
 """Write files, and make folders, that only their owner can read, whatever the umask."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

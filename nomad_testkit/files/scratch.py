@@ -1,7 +1,5 @@
 """Temporary directories that do not pile up after SIGKILL."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Shell scripts that ship beside the modules that run them: their text, their inputs and their output."""
 
-from __future__ import annotations
-
 import shlex
 from functools import cache
 from pathlib import Path
@@ -13,7 +11,7 @@ SEPARATOR = "\x1e"
 @cache
 def script(module: str, name: str) -> str:
     """Return the script of this name in the directory of a module, which is given by its ``__file__``."""
-    return Path(module).with_name(name).read_text(encoding="utf-8")
+    return Path(module).with_name(name).read_text()
 
 
 def with_variables(script: str, /, **variables: str | int) -> str:

@@ -1,17 +1,14 @@
 """Read dataclasses that were stored with `dataclasses.asdict`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import is_dataclass
 from functools import cache
-from typing import Any, TypeVar, cast, get_args, get_origin, get_type_hints
+from typing import Any, cast, get_args, get_origin, get_type_hints
 
-T = TypeVar("T")
 _hints_of = cache(get_type_hints)
 
 
-def from_json(kind: type[T], facts: Any) -> T:
+def from_json[T](kind: type[T], facts: Any) -> T:
     """Return a dataclass with the dataclasses and tuples in it. Raise UNREADABLE for facts of another shape."""
     return cast("T", _read(kind, facts))
 

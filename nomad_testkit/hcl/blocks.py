@@ -1,7 +1,5 @@
 """The blocks of a file, in HCL's native syntax or in JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any

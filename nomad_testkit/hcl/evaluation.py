@@ -1,7 +1,5 @@
 """Compute expressions without the program that runs them: templates, operators, loops and common functions."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

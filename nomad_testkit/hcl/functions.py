@@ -3,8 +3,6 @@
 Each raises LookupError, TypeError or ValueError where HCL reports an error.
 """
 
-from __future__ import annotations
-
 import json
 import operator
 import re

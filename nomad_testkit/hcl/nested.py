@@ -1,7 +1,5 @@
 """Search and change nested values: the bodies of blocks, variables, and the JSON of plans."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 This is fast, keeps every character, and takes what a parser refuses: templates, and files with mistakes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

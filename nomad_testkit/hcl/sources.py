@@ -1,7 +1,5 @@
 """Where a block is written, in either syntax: its places and its text, and edits to its file."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

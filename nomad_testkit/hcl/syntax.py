@@ -5,8 +5,6 @@
 - As a *literal*: plain data.
 """
 
-from __future__ import annotations
-
 import functools
 import json
 import re
@@ -14,6 +12,9 @@ import textwrap
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+
+lazy import hcl2  # loading its grammar takes half a second
+lazy from lark.exceptions import LarkError
 
 _METADATA = re.compile(r"__(is_block|comments|inline_comments)__")
 _HEREDOC = re.compile(r"<<(-?)([\w-]+)\r?\n((?:.*\n)?)[ \t]*\2\s*", re.DOTALL)
@@ -41,10 +42,6 @@ def read_text(file: Path) -> str:
 @functools.lru_cache(maxsize=256)
 def parse_tree(text: str) -> Any:
     """Return the syntax tree of a file as lark builds it, which callers share and must not change. Raise ParseError."""
-    # Loading its grammar takes half a second.
-    import hcl2
-    from lark.exceptions import LarkError
-
     try:
         return hcl2.parses_to_tree(text)
     except LarkError as error:
@@ -54,12 +51,9 @@ def parse_tree(text: str) -> Any:
 @functools.lru_cache(maxsize=1024)
 def parse(text: str) -> dict[str, Any]:
     """Return a file's values as they are written, which callers share and must not change. Raise ParseError."""
-    import hcl2
-    from lark.exceptions import LarkError
-
     try:
         document: dict[str, Any] = hcl2.serialize(hcl2.transform(parse_tree(text)))
-    except (LarkError, RuntimeError):  # such as an attribute and a block of one name
+    except LarkError, RuntimeError:  # such as an attribute and a block of one name
         raise ParseError("an invalid structure") from None
     return document
 

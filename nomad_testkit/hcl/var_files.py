@@ -1,7 +1,5 @@
 """Files that assign values to variables: Terraform's tfvars, Packer's pkrvars, and those of jobs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from dataclasses import dataclass, field

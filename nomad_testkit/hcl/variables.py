@@ -1,7 +1,5 @@
 """The variables that a configuration, a template or a job declares, and their values in the declared types."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable
@@ -89,7 +87,7 @@ def converted(value: Any, type_: str, make_set: Callable[[list[Any]], Any] = FUN
     """
     try:
         return _converted(value, expression_tree(type_), make_set) if type_ else value
-    except (AttributeError, LookupError, ValueError):
+    except AttributeError, LookupError, ValueError:
         raise UnknownError from None
 
 

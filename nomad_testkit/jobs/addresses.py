@@ -1,7 +1,5 @@
 """The address at which this machine reaches a port of an allocation."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Callable

@@ -1,13 +1,11 @@
 """An allocation as a test uses it: its host, its files and its output, and commands in its tasks."""
 
-from __future__ import annotations
-
 import http.client
 import posixpath
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, closing
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from nomad_testkit.errors import AgentApiError, CommandFailed, JobError, UsageError, near_miss
 from nomad_testkit.jobs.addresses import Address, address_of
@@ -21,9 +19,7 @@ from nomad_testkit.jobs.task_events import described_events
 from nomad_testkit.jobs.task_runs import SECOND, main_tasks, started_tasks
 from nomad_testkit.redaction import redact
 from nomad_testkit.ssh import COMMAND_TIMEOUT, CommandResult
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.host import Host
 
 Json = dict[str, Any]
 HostFinder = Callable[[Mapping[str, Any]], "Host | None"]

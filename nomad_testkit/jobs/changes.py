@@ -1,10 +1,8 @@
 """The changes to a running job that Nomad accepts only at the right moment of its deployment, or that start a child."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.errors import AgentApiError, BrokenError, UsageError, WaitTimeout
 from nomad_testkit.jobs.base import BaseJob, has_due_evaluation
@@ -13,8 +11,6 @@ from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_wai
 from nomad_testkit.jobs.failures import explaining, job_error
 from nomad_testkit.jobs.versions import expected_version, why_behind
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, pending_on, wait_until
-
-T = TypeVar("T")
 
 WITHIN = 120.0
 _BLOCKED = "blocked due to active deployment"
@@ -118,7 +114,7 @@ def _deployment(job: BaseJob) -> Ok[Deployment] | Pending | Broken:
     return Broken(f"Nomad has created no deployment for version {stored['Version']} of this {stored['Type']} job")
 
 
-def _when_ready(
+def _when_ready[T](
     job: BaseJob, what: str, attempt: Callable[[], Ok[T] | Pending | Broken], within: float | Deadline
 ) -> T:
     """Repeat an idempotent attempt while the job or Nomad is not ready for it. Raises JobError."""

@@ -1,14 +1,10 @@
 """The arguments with which Nomad runs a command in a task."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import AgentApiError
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 _SHELL = "/bin/sh"
 _IN_CHROOT = ("exec", "java")

@@ -1,7 +1,5 @@
 """Tell from a job's text that its tasks cannot change their host. Whatever is not known to be harmless counts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,7 +30,7 @@ def is_confined(file: Path) -> bool:
     try:
         jobs = Block.parse(read_source(file).text, file.name).blocks("job", 1)
         return bool(jobs) and all(_is_isolated(task) for job in jobs for task in _tasks(job))
-    except (TestkitError, OSError, ValueError):
+    except TestkitError, OSError, ValueError:
         return False
 
 

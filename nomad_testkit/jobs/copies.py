@@ -1,18 +1,14 @@
 """Keep a test's copy of a job apart from the original, and from everything else on a cluster that others use."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import cache
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.services import provider_of, redirect_lookups, services_of
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient, Sharing
+lazy from nomad_testkit.agents.clients.nomad import NomadClient, Sharing
 
 logger = logging.getLogger(__name__)
 

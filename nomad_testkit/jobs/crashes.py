@@ -4,8 +4,6 @@ A task that is about to crash runs for a moment too, so one look at a job proves
 help: system jobs have none before 1.11, and neither has an allocation that replaces a lost one.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Declare a cluster for some jobs, and find what a declared cluster is missing for one. Nothing here does I/O."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

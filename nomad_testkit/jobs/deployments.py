@@ -1,7 +1,5 @@
 """Nomad's deployments: whether one failed, was reverted, is paused or waits for a promotion."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

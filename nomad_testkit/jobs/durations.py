@@ -1,7 +1,5 @@
 """Write a duration of Nomad's API as a job file does."""
 
-from __future__ import annotations
-
 SECOND = 10**9
 _UNITS = {"h": 3600 * SECOND, "m": 60 * SECOND, "s": SECOND, "ms": 10**6, "ns": 1}
 

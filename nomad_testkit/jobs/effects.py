@@ -1,7 +1,5 @@
 """When an action has had its effect on a job: whether Nomad has carried out a verb, and how late tasks react."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The errors of a job's and an allocation's methods: what failed, why, and what the task wrote last."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any

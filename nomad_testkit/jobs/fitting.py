@@ -1,7 +1,5 @@
 """Whether a group of a job fits a declared client, and what that client would have to declare."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """What this process has seen of one job, and Nomad may have forgotten."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Tasks that exit with 0 and are meant to be started again, such as a worker that frees its memory that way."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -1,14 +1,12 @@
 """Jobs of a test: submitted under a unique name, and removed when the test is over."""
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.changes.log import ChangeLog
 from nomad_testkit.errors import AgentApiError, Cause, JobError, UsageError, WaitTimeout, near_miss, stable
@@ -32,9 +30,7 @@ from nomad_testkit.jobs.task_runs import started_tasks
 from nomad_testkit.jobs.versions import submitted_version
 from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 Json = dict[str, Any]
 

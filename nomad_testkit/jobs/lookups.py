@@ -1,7 +1,5 @@
 """What a job looks up while it runs: services, Consul keys, Nomad variables, secrets, and facts of its client."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Evaluate a job's constraint on one value of a client as Nomad does, and find a value that meets it."""
 
-from __future__ import annotations
-
 import operator
 import re
 from collections.abc import Mapping

@@ -1,15 +1,10 @@
 """The jobs that the running test has in one cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from nomad_testkit.jobs.postponed import PostponedStops
-
-if TYPE_CHECKING:
-    from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.jobs.job import Job
 
 
 class OwnJobs:

@@ -1,7 +1,5 @@
 """The process that has submitted a job to a cluster that others use: the job carries its name."""
 
-from __future__ import annotations
-
 import os
 import socket
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Convert a job file to JSON, with Nomad's own parser."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -10,7 +8,7 @@ import subprocess
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.errors import AgentApiError, AgentSourceError, Cause, TestkitError, UsageError, errors_as, stable
@@ -29,9 +27,9 @@ from nomad_testkit.jobs.files import (
     variables_of,
 )
 from nomad_testkit.programs import complete
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.downloads.agents.sources import cached_agent
+lazy from nomad_testkit.downloads.cache import Cache
 
 logger = logging.getLogger(__name__)
 
@@ -113,13 +111,10 @@ def _is_hcl1(nomad: NomadClient, text: str) -> bool:
 
 def find_program(nomad: NomadClient) -> Path | None:
     """Return the Nomad that this machine's hosts run, from the cache, or else the one in PATH."""
-    from nomad_testkit.downloads.agents.sources import cached_agent
-    from nomad_testkit.downloads.cache import Cache
-
     try:
         if agent := cached_agent("nomad", nomad.version(), cache=Cache()):
             return agent.path
-    except (AgentApiError, AgentSourceError, OSError):
+    except AgentApiError, AgentSourceError, OSError:
         pass  # no such cache, or another kind of machine
     program = shutil.which("nomad")
     return Path(program) if program else None

@@ -1,7 +1,5 @@
 """The ports that Nomad has given to an allocation."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Keep the job of a failed block for a debugger's prompt, until the test's teardown."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 

@@ -4,8 +4,6 @@ Clients may have no image with a shell, no registry in reach, and no SSH, and a 
 image has one static program of 2 kB. probe_program/ has its source, and its binaries so that users need no compiler.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Small jobs that run on any cluster: with its clients' drivers, in their datacenters and pools, without downloads."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re
@@ -12,7 +10,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from ipaddress import ip_address
 from itertools import cycle, islice
-from typing import TYPE_CHECKING, Any, Literal, Protocol, get_args
+from typing import Any, Literal, Protocol, get_args
 
 from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.downloads.agents.versions import is_newer
@@ -23,10 +21,8 @@ from nomad_testkit.jobs.job import STOP_WITHIN, Job
 from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_if_transient, pending_on, wait_until
 from nomad_testkit.words import limited
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.consul import ConsulClient
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.consul import ConsulClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 Json = dict[str, Any]
 Kind = Literal["batch", "service", "http"]

@@ -1,7 +1,5 @@
 """Follow a task after a crash, until it stays up or is known to be in a crash loop."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """What Consul, Nomad or Vault does not let a task's template read."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

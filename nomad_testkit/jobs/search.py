@@ -1,7 +1,5 @@
 """Find the job files that a file, a directory or a glob stands for."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The services of a job in its JSON form."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The names of signals. For a name that they do not know, Nomad's own drivers send SIGINT."""
 
-from __future__ import annotations
-
 import signal
 
 from nomad_testkit.errors import UsageError, did_you_mean

@@ -3,8 +3,6 @@
 Nomad requires no suffix, so their kind follows from what is at their top level.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

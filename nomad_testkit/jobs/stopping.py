@@ -1,7 +1,5 @@
 """Stop a job and its children, and wait until none of their allocations runs."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Choose the event that best explains why an allocation's tasks have failed, or have not started."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from itertools import takewhile

@@ -1,20 +1,16 @@
 """The end of what failed tasks have printed. Nomad's API reports only their exit codes, and a purge deletes it."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import AgentApiError, TestkitError, headline, notes_of
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.redaction import redact
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 logger = logging.getLogger(__name__)
 

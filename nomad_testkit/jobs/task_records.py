@@ -1,7 +1,5 @@
 """What a job's tasks have written and gone through, saved with the exception that fails a test."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The runs of a job's tasks, as Nomad's task events tell them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A plain job has the delimiters of most template languages too: in its `template`
 Nomad's own interpolations. So a tag counts only by where it stands, or if the file's name or its user gives it away.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

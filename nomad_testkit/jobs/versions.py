@@ -4,15 +4,11 @@ At the end of a deployment Nomad marks its version as stable. That makes it the 
 has just been submitted. The lost version stays in the job's history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.jobs.base import BaseJob
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 
 def submitted_version(job: BaseJob, answer: Mapping[str, Any]) -> dict[str, Any]:

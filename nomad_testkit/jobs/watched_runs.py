@@ -1,7 +1,5 @@
 """Which runs of a job's tasks a test has relied on, and which of them have yet to outlive their `min_healthy_time`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The files that nomad_testkit contains besides its code: examples, fixtures and the scripts for the hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from nomad_testkit.errors import TestkitError

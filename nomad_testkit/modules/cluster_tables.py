@@ -1,7 +1,5 @@
 """The tables in list variables of the cluster modules; their keys have Terraform's names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any

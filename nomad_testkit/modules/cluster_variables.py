@@ -1,7 +1,5 @@
 """The variables that consul-cluster and nomad-cluster share, and the checks of their values."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

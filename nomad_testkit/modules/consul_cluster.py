@@ -1,7 +1,5 @@
 """The module consul-cluster: an auto scaling group of Consul servers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar

@@ -1,7 +1,5 @@
 """What an example can add to a group by the names of upstream's modules: security group rules and IAM policies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Port variables that must keep their defaults in a group whose agents run-consul or run-nomad starts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Literal

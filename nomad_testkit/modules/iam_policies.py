@@ -1,7 +1,5 @@
 """The documents of the instances' IAM roles: what they may ask of AWS."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

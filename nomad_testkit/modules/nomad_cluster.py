@@ -1,7 +1,5 @@
 """The module nomad-cluster: an auto scaling group of Nomad servers or clients, each with a Consul client."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import ClassVar
 

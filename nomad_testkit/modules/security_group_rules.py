@@ -4,8 +4,6 @@ The ports are those of https://developer.hashicorp.com/consul/docs/install/ports
 https://developer.hashicorp.com/nomad/docs/install/production/requirements#ports-used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any

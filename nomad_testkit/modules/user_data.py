@@ -1,9 +1,9 @@
 """User data as EC2 and cloud-init handle it: bytes, whose beginning says what cloud-init does with them."""
 
-from __future__ import annotations
-
 import codecs
 import zlib
+
+lazy import yaml
 
 from nomad_testkit.modules.cluster_tables import Fault
 
@@ -87,8 +87,6 @@ def user_data_fault(data: bytes) -> Fault | None:
 
 def _yaml_fault(text: str) -> str | None:
     """Return why cloud-init's parser cannot read a cloud-config, with the line; None if it can."""
-    import yaml
-
     try:
         yaml.safe_load(text)
     except yaml.YAMLError as error:

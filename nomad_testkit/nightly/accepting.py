@@ -1,7 +1,5 @@
 """Choose failures of a stored verdict, and make acceptances of them."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Decide whether the repository no longer has a job. One that is only no longer selected or parsed is not deleted."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection
@@ -42,7 +40,7 @@ class Deletions:
             if ADDRESS in earlier:
                 return self._is_resource_deleted(origin_of(earlier)) and not self._has_moved(job_id)
             return self._is_file_deleted(Path(str(earlier[FILE]))) and not self._has_moved(job_id)
-        except (TestkitError, OSError):
+        except TestkitError, OSError:
             return False
 
     @cached_property

@@ -1,7 +1,5 @@
 """The differences that need no cluster: those of the AMIs' files, and of the modules' variables and outputs."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import replace

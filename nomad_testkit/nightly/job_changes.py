@@ -1,13 +1,12 @@
 """Read a night's results together with the changes of its jobs, so that one edit is one change or one failure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import JOB_SPECS, JOBS, NODE, REACH, SUITES, Facts, Record, read_record
+from nomad_testkit.baseline.record import JOB_SPECS, JOBS, NODE, REACH, SUITES, Facts, Record
+from nomad_testkit.baseline.record_files import read_record
 from nomad_testkit.baseline.settings.echoes import stands_for
 from nomad_testkit.baseline.views.job_needs import asks_for
 from nomad_testkit.baseline.views.job_services import SERVICES, Jobs, dependents, unregistered

@@ -1,7 +1,5 @@
 """The failures of this machine, which are not the project's: a full disk, and a damaged stored AMI."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -33,7 +31,7 @@ def room_watched(example: ExampleRun) -> Iterator[None]:
     with full_among(folders) as full:
         try:
             yield
-        except (TestkitError, OSError):
+        except TestkitError, OSError:
             if not full():
                 raise
         else:

@@ -1,7 +1,5 @@
 """Where a night starts from, and what it keeps. A review differs in both, and has its own mode."""
 
-from __future__ import annotations
-
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """The name under which a project's nights are stored. Nights of one name delete each other's AMIs."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The results of a night's steps, as far as it got."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager

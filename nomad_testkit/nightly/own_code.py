@@ -1,7 +1,5 @@
 """Find the code of a project that could tell a shortcut from the plain run, which has one process and one cluster."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,7 +30,7 @@ def why_one_cluster(project: Project, plan: Plan) -> str:
         return "your own tests may change the cluster"
     try:
         return next((f"{what} may change its host" for what in _unconfined_jobs(project, plan)), "")
-    except (TestkitError, OSError):  # the suites report that
+    except TestkitError, OSError:  # the suites report that
         return "the jobs cannot be read"
 
 

@@ -1,7 +1,5 @@
 """The step `preflight`: refuse what cannot be deployed before anything is built, and decide what the night tests."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

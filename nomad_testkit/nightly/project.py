@@ -1,7 +1,5 @@
 """Ask pytest for the project's configuration; the first half of the step `preflight`."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys
@@ -13,12 +11,16 @@ from types import ModuleType
 from typing import Any
 
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.baseline.record import read_record
+from nomad_testkit.baseline.record_files import read_record
 from nomad_testkit.errors import SettingsError, UsageError
 from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import acceptances_in
 from nomad_testkit.settings import Settings
+lazy from nomad_testkit.plugin.asking import configuration
+lazy from nomad_testkit.plugin.audit_hooks import waivers_of
+lazy from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings, row_of
+lazy from nomad_testkit.plugin.usage_hooks import mistyped_suites
 
 SUITE = "nomad_testkit.suite"
 
@@ -64,11 +66,7 @@ def read_project(request: Request) -> Project:
     """Read the settings as the suites' session will. Raise UsageError."""
     name = request.kept_name()
     config = _configuration(request)
-    # After pytest has loaded them as plugins.
-    from nomad_testkit.plugin.audit_hooks import waivers_of
-    from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings, row_of
-    from nomad_testkit.plugin.usage_hooks import mistyped_suites
-
+    # The lazy imports of the plugin come after pytest has loaded it.
     settings = load_settings(config)
     # Wrong ones are refused before the build.
     waivers_of(config)
@@ -138,8 +136,6 @@ def _misplaced_paths(request: Request) -> list[str]:
 
 def _configuration(request: Request) -> Any:
     """Return pytest's configuration. Its complaints become part of the error, since a report has no "above"."""
-    from nomad_testkit.plugin.asking import configuration
-
     said = io.StringIO()
     try:
         with redirect_stdout(said), redirect_stderr(said):

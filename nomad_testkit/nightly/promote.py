@@ -4,8 +4,6 @@ EC2 cannot rename an AMI: ModifyImageAttribute has no name. So the tested AMI ge
 parameter. A lookup by the name itself needs a copy.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What a user asks of a night, and the files in which it answers."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The further examples of a night: each has its own settings, files and history, and gets the first one's AMIs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The steps of a night, in their order. A review has the same ones, with another `Mode`."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -48,7 +46,7 @@ def run_night(request: Request, progress: Progress, screen: Screen | None = None
     with screen.kept_alive(), night.resources:
         try:
             _run_steps(night, mode, screen)
-        except (TestkitError, KeyboardInterrupt):
+        except TestkitError, KeyboardInterrupt:
             if not (night.failed_steps or night.is_final):  # it came between two steps
                 raise
         finally:

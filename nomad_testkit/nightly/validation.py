@@ -1,7 +1,5 @@
 """Let Terraform validate the examples and install their providers, while the night goes on."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The step `verdict`: gather a night's results for `results.verdict`, and say what it has not shown."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """End a night or a review if the checkout changes while it runs: its verdict would be about no one version."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time
@@ -88,7 +86,7 @@ class Watch:
             with termination_raises(), self._scanned_meanwhile():
                 self.require_unchanged()
                 yield
-        except (TestkitError, OSError, KeyboardInterrupt):
+        except TestkitError, OSError, KeyboardInterrupt:
             self._fail_if_changed()
             raise
         self._fail_if_changed()

@@ -1,7 +1,5 @@
 """List the files that must not change during a night or a review."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Apply the remedies that hold no decision to the settings that a first `init` has just written."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -26,7 +24,7 @@ def with_answers(found: RepositorySettings, ini: Path, written: list[Path], chec
         with os_errors_as(TestkitError, f"{ini} cannot be completed"):
             for answer in new:
                 _apply(answer, found, written)
-            ini.write_text(found.text(), encoding="utf-8")
+            ini.write_text(found.text())
         given += new
         review = check()
     return review
@@ -40,7 +38,7 @@ def _may_write(answer: Answer, written: Sequence[Path]) -> bool:
 def _apply(answer: Answer, found: RepositorySettings, written: list[Path]) -> None:
     if answer.file:
         user_folder(answer.file.parent)
-        with answer.file.open("a", encoding="utf-8") as file:
+        with answer.file.open("a") as file:
             file.write(f"{answer.text}\n" if answer.file not in written else f"\n{answer.text}\n")
         inherit_owner(answer.file)
         written += [] if answer.file in written else [answer.file]

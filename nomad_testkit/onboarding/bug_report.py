@@ -1,7 +1,5 @@
 """What a bug report has to say about the installation and the machine."""
 
-from __future__ import annotations
-
 import os
 import platform
 from collections.abc import Callable
@@ -53,5 +51,5 @@ def _or_unknown(read: Callable[[], str]) -> str:
     """A broken machine needs the report most."""
     try:
         return read()
-    except (OSError, TestkitError, metadata.PackageNotFoundError):
+    except OSError, TestkitError, metadata.PackageNotFoundError:
         return "unknown"

@@ -1,7 +1,5 @@
 """The settings and the declared cluster of a repository that has jobs, and no hosts on AWS."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

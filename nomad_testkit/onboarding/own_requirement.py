@@ -4,8 +4,6 @@ It is never the bare name: pip would take whatever a package index offers under 
 direct_url.json (https://packaging.python.org/en/latest/specifications/direct-url-data-structure/).
 """
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib
@@ -45,7 +43,7 @@ def own_requirement(package: Path = _PACKAGE) -> OwnRequirement:
     """Return the requirement for the copy in the folder `package`."""
     try:
         return _from_record(_record(package.parent))
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):  # no record, or a damaged one
+    except OSError, ValueError, KeyError, TypeError, AttributeError:  # no record, or a damaged one
         return _UNKNOWN
 
 

@@ -1,7 +1,5 @@
 """The programs that only some projects need; each is required if the project's settings use it."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import replace
@@ -14,6 +12,18 @@ from nomad_testkit.events import Progress
 from nomad_testkit.settings import ENV_PREFIX, NO_DOWNLOADS, Settings
 from nomad_testkit.settings.ini_files import IniFiles
 from nomad_testkit.settings.source_lines import SourceLine
+lazy from nomad_testkit.amis.build import default_template
+lazy from nomad_testkit.amis.packer import choice
+lazy from nomad_testkit.amis.packer.ansible import Ansible
+lazy from nomad_testkit.amis.packer.outline import Outline
+lazy from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
+lazy from nomad_testkit.amis.recipe import Recipe
+lazy from nomad_testkit.downloads.cache import Cache
+lazy from nomad_testkit.ec2.registry import store
+lazy from nomad_testkit.provision.terraform import tool
+lazy from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
+lazy from nomad_testkit.provision.terraform.example import TerraformExample
+lazy from nomad_testkit.targets.embedded.requirements import isolation
 
 _LOAD_BALANCER = re.compile(r'"aws_(a?lb|elb)"|terraform-aws-modules/(alb|elb)/')
 _CONTAINERS = re.compile(r'"?driver"?\s*[=:]\s*"(docker|podman)"', re.IGNORECASE)
@@ -21,11 +31,6 @@ _CONTAINERS = re.compile(r'"?driver"?\s*[=:]\s*"(docker|podman)"', re.IGNORECASE
 
 def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list[Requirement]:
     """Check Packer, Ansible, OpenTofu, and on the embedded target what egress and source images need."""
-    from nomad_testkit.amis.build import default_template
-    from nomad_testkit.amis.packer import choice
-    from nomad_testkit.amis.recipe import Recipe
-    from nomad_testkit.provision.terraform import tool
-
     templates = list(dict.fromkeys(recipe.template for recipe in Recipe.every(ini).values() if recipe.template))
     template = next(iter(templates), None)
     folder = _configuration(ini)
@@ -49,18 +54,12 @@ def project_needs(settings: Settings, ini: IniFiles, progress: Progress) -> list
 
 def _trust() -> list[Requirement]:
     """Require a consent if this machine is not safe from the project's own images."""
-    from nomad_testkit.downloads.cache import Cache
-    from nomad_testkit.targets.embedded.requirements import isolation
-
     found = isolation(Cache().root)
     return [replace(found, what="a consent to boot your own images", optional=False)] if found.state == MISSING else []
 
 
 def on_demand_in_use(settings: Settings, ini: IniFiles) -> set[str]:
     """Return the packages that are installed at first use, and that the project will use."""
-    from nomad_testkit.ec2.registry import store
-    from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
-
     folder = _configuration(ini)
     sources = [file for suffix in SUFFIXES for file in folder.rglob(f"*{suffix}")] if folder else []
     used = ["haproxy"] if any(_has(file, _LOAD_BALANCER) for file in sources) else []
@@ -77,9 +76,6 @@ def _imports_images(settings: Settings, template: Path | None) -> bool:
 
 
 def _for_ansible(path: Path) -> list[Requirement]:
-    from nomad_testkit.amis.packer.ansible import Ansible
-    from nomad_testkit.amis.packer.outline import Outline
-    from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
 
     template = Template(path)
     try:
@@ -90,8 +86,6 @@ def _for_ansible(path: Path) -> list[Requirement]:
 
 def _configuration(ini: IniFiles) -> Path | None:
     """Return the directory of the project's infrastructure if it is in Terraform."""
-    from nomad_testkit.provision.terraform.example import TerraformExample
-
     named, file = ini.get("nomad_infrastructure")
     given = os.environ.get(f"{ENV_PREFIX}INFRASTRUCTURE") or os.environ.get(f"{ENV_PREFIX}EXAMPLE")
     folders = [Path(given)] if given else [file.parent / one for one in named]

@@ -1,7 +1,5 @@
 """Write the files that `init` adds to a repository: settings, a workflow, or an example with a test."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path
@@ -12,6 +10,8 @@ from nomad_testkit.onboarding.own_requirement import own_requirement
 from nomad_testkit.onboarding.repository.settings import RepositorySettings
 from nomad_testkit.onboarding.workflows import NIGHTLY, missing_workflows, own_tests_workflow
 from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.modules.bundle import examples_dir
 
 _SIZES = "num_servers=1, num_clients=2"
 """What the bundled conftest.py changes of an example whose servers run both agents."""
@@ -55,9 +55,6 @@ def scaffold(folder: Path, example: str, ci: str, found: RepositorySettings | No
 
     Raises UsageError if one exists.
     """
-    from nomad_testkit.examples.example import Example
-    from nomad_testkit.modules.bundle import examples_dir
-
     bundled = {path.parent.name: path.parent for path in examples_dir().glob("*/example.toml")}
     if example not in bundled:
         raise UsageError(f"--example: there is no bundled example {example!r}; {near_miss(example, bundled)}")
@@ -92,7 +89,7 @@ def _write(folder: Path, files: dict[Path, str], example: Path | None = None) ->
         for path, text in files.items():
             user_folder(path.parent)
             written.append(path)
-            path.write_text(text, encoding="utf-8")
+            path.write_text(text)
             inherit_owner(path)
     except OSError as error:
         for path in written:

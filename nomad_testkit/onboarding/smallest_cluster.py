@@ -1,7 +1,5 @@
 """Prove that this machine can run the main job, which no list of packages can: deploy two hosts, and run a job."""
 
-from __future__ import annotations
-
 import logging
 import time
 from functools import partial

@@ -1,7 +1,5 @@
 """Write nomad_sources into the settings of a first `init`."""
 
-from __future__ import annotations
-
 import logging
 
 from nomad_testkit.amis.sources import imported_for

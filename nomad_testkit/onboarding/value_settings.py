@@ -1,7 +1,5 @@
 """Write values for required variables into var files, and name those in the settings of a first `init`."""
 
-from __future__ import annotations
-
 import logging
 import os
 import shlex

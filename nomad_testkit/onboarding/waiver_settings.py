@@ -1,7 +1,5 @@
 """Write the two waivers that nearly every template needs into the settings of a first `init`."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Disaster recovery: save the state of a whole cluster, and restore it on another one."""
 
-from __future__ import annotations
-
 import json
 import logging
 import shlex

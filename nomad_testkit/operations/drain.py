@@ -1,7 +1,5 @@
 """Drain a client for a while."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any

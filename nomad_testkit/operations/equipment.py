@@ -1,7 +1,5 @@
 """Give a Nomad configuration file to the hosts that join a cluster, whoever launches them."""
 
-from __future__ import annotations
-
 import logging
 import shlex
 import threading

@@ -1,7 +1,5 @@
 """The health check between the steps of an operation."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any
 

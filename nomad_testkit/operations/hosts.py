@@ -1,7 +1,5 @@
 """Replace servers, scale groups, and cut the power."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Wait until new hosts have joined a running cluster; fail at once if they no longer can."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Upgrade an agent in place, host by host."""
 
-from __future__ import annotations
-
 import logging
 import shlex
 import time

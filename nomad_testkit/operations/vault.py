@@ -3,14 +3,15 @@
 The setup is that of https://developer.hashicorp.com/nomad/docs/integrations/vault/acl .
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re
 from collections.abc import Iterator, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
+lazy from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from nomad_testkit.changes.log import changes_hosts
 from nomad_testkit.checks.host_state import node_of
@@ -28,9 +29,7 @@ from nomad_testkit.operations.equipment import Equipper
 from nomad_testkit.operations.health import WITHIN, await_leader
 from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
-
-if TYPE_CHECKING:
-    from nomad_testkit.targets.embedded.vault_server import VaultApi
+lazy from nomad_testkit.targets.embedded.vault_server import ADDRESS, VaultApi, cloud_of, dev_server
 
 _FIRST_NOMAD = "1.7.0"
 _AUTH, _ROLE, _AUDIENCE = "jwt-nomad", "nomad-workloads", "vault.io"
@@ -100,8 +99,6 @@ def dev_vault(cluster: Cluster, *, progress: Progress = lambda line: None) -> It
     Raises Lacking unless the cluster is on the embedded target, and UsageError for a Nomad before 1.7; nothing is
     changed then. If this process is killed, Vault ends with it, and the next user of the cluster restores the agents.
     """
-    from nomad_testkit.targets.embedded.vault_server import ADDRESS, cloud_of, dev_server
-
     cloud = cloud_of(cluster.target)
     cluster.needs("nomad", "shell")
     if is_newer(_FIRST_NOMAD, (version := once_started(lambda: cluster.nomad.version())).partition("+")[0]):
@@ -163,9 +160,6 @@ def _trust(vault: Vault) -> None:
 
 def _pem(key: Mapping[str, str]) -> str:
     """Convert an RSA key from JWK."""
-    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
-    from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-
     exponent, modulus = (int.from_bytes(base64.urlsafe_b64decode(f"{key[part]}==")) for part in "en")
     public = RSAPublicNumbers(exponent, modulus).public_key()
     return public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo).decode()

@@ -1,7 +1,5 @@
 """Ask pytest for the settings, waivers and rules of the project in this folder."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Use a cluster that `nomad-testkit up` has deployed, without destroying it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager

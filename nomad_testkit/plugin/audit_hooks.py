@@ -1,7 +1,5 @@
 """The audit and the `ami` suite in pytest: their waivers, and their findings in every report."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Generator, Iterable, Sequence
 from contextlib import suppress

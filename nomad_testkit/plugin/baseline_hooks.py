@@ -1,7 +1,5 @@
 """The session's baseline: its file, the warnings that it has already, and what differs from it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict
@@ -69,7 +67,7 @@ def baseline_of(config: pytest.Config) -> Record | None:
     if _baseline not in config.stash:
         settings, record = config.stash[SETTINGS], None
         if isinstance(settings, Settings) and settings.baseline and settings.baseline.exists():
-            from nomad_testkit.baseline.record import read_record
+            from nomad_testkit.baseline.record_files import read_record
 
             record = read_record(settings.baseline)
         config.stash[_baseline] = record

@@ -1,7 +1,5 @@
 """Annotate failures and write a job summary in GitHub Actions."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path

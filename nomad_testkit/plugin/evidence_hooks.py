@@ -1,7 +1,5 @@
 """Add the cluster's evidence to the report of a test that fails in any phase."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import time

@@ -1,7 +1,5 @@
 """The jobs that the bundled suites run if no setting names any."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from nomad_testkit.examples.example import Example

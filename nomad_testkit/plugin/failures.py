@@ -4,8 +4,6 @@ pytest raises the error of a session fixture again in each test that uses it, an
 pytest-xdist request the fixture again. The first test reports the failure, and the others refer to that test.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from dataclasses import asdict

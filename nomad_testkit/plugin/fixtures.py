@@ -1,7 +1,5 @@
 """The plugin's fixtures. Each body is a `with` over a context manager that does not depend on pytest."""
 
-from __future__ import annotations
-
 import secrets
 import shlex
 from collections.abc import Iterator

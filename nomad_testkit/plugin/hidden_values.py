@@ -1,7 +1,5 @@
 """Redact known secrets in pytest's own reports: the terminal, JUnit XML and logs."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -1,7 +1,5 @@
 """Tell a cluster's jobs where a test begins and ends, and warn of a job or a fault that a test never entered."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
@@ -22,7 +20,7 @@ _blocks = pytest.StashKey[list[Block]]()
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_setup(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_setup(item: pytest.Item) -> Generator[None]:
     """Begin a test."""
     __tracebackhide__ = True
     _begin_test(current_cluster(item.config))
@@ -45,7 +43,7 @@ def pytest_fixture_setup(
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     """Warn of what a passing test has not entered; a failing one may not have got that far."""
     __tracebackhide__ = True
     with _phase(item):
@@ -57,7 +55,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
     """End a test after its fixtures, which may check that its services are gone."""
     __tracebackhide__ = True
     item.stash[_blocks] = []

@@ -1,7 +1,5 @@
 """Make results of what a test has done, and apply the project's acceptances to its failures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, replace
 

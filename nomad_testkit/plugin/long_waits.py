@@ -1,7 +1,5 @@
 """Tell a night about the long waits of its session. They go to a file, which pytest-xdist's workers can write too."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from contextlib import suppress

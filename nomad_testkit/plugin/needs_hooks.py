@@ -1,7 +1,5 @@
 """The marker `nomad_needs`: skip a test whose cluster lacks what it needs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 Tests that need no target still run. Until they have, those that need it are skipped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any
 

@@ -4,8 +4,6 @@ They are a warning. Only an ignored limit of an AWS account is an error: the run
 forbade.
 """
 
-from __future__ import annotations
-
 import re
 import warnings
 from collections.abc import Collection, Iterator

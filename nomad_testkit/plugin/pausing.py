@@ -1,7 +1,5 @@
 """Pause at a failing test with its cluster up, and print how to enter it: --nomad-pause and --pdb."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Sequence

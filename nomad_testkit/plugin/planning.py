@@ -3,8 +3,6 @@
 The list is made before any option or hook can deselect a test.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator, Iterable, Sequence
 from contextlib import suppress

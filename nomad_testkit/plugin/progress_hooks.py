@@ -1,7 +1,5 @@
 """Show the steps of a bundled test while it runs: a rollout takes minutes, and pytest prints only its result."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 
 import pytest
@@ -11,7 +9,7 @@ from nomad_testkit.plugin.session import progress_of
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     """Show what the package logs during one phase of a bundled test."""
     __tracebackhide__ = True
     if not topologies.bundled_module(item.path):

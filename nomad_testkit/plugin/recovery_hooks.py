@@ -1,7 +1,5 @@
 """End the summary with the tasks that have crashed and recovered, since their tests pass."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Generator
 

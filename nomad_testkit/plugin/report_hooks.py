@@ -4,8 +4,6 @@ Events occur in the workers of pytest-xdist. They reach the controller as an att
 after the last test are part of the worker's output.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

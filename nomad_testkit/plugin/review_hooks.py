@@ -4,8 +4,6 @@ A suite is skipped only if the night has found its inputs unchanged, or on evide
 the plan, and others after the comparison.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from nomad_testkit.bundled_suites import SUITES

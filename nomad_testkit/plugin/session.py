@@ -1,7 +1,5 @@
 """State of one pytest session that hooks and fixtures share: settings, workers, progress."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys
@@ -121,8 +119,6 @@ def _of_row(settings: Settings, name: str) -> Settings:
         raise SettingsError(f"--nomad-row: nomad_more_examples has no line {name}; {near_miss(name, lines)}")
     with errors_as(SettingsError, settings.source("more_examples"), ExampleError):
         return replace(settings_of_line(settings, lines[name]), example=settings.example)
-
-
 
 
 def recipe_of(config: pytest.Config) -> Recipe:
@@ -253,7 +249,7 @@ def _to_controller(config: pytest.Config) -> Progress:
         try:
             if single:
                 given[LINES].send(text)
-        except (KeyError, OSError):  # the controller does not listen
+        except KeyError, OSError:  # the controller does not listen
             single = False
         if not single:
             output.setdefault(LINES, []).append(text)

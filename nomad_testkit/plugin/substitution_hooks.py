@@ -1,7 +1,5 @@
 """Collect what a session has substituted or only simulated, in all workers of pytest-xdist."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from contextlib import ExitStack
 from pathlib import Path

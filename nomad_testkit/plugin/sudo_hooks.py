@@ -1,7 +1,5 @@
 """Leave the caches of a session under sudo to the user, whose own pytest and git have to write and delete them."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

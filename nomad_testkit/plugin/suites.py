@@ -1,7 +1,5 @@
 """Which bundled suites run, and that one that was asked for has shown something."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Generator
@@ -95,7 +93,7 @@ class _SkippedSuites:
         self._reasons: dict[str, dict[str, str]] = {}
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> Generator[None, None, None]:
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> Generator[None]:
         suites: dict[str, int] = getattr(report, "nomad_suites", {})
         reason = report.longrepr[2].removeprefix("Skipped: ") if isinstance(report.longrepr, tuple) else ""
         for name, size in suites.items():

@@ -1,7 +1,5 @@
 """Spare a night all of Terraform's teardowns but one."""
 
-from __future__ import annotations
-
 import pytest
 
 from nomad_testkit.cluster.cluster import Cluster

@@ -3,8 +3,6 @@
 Nothing here imports pytest: its items are passed in.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from types import CodeType

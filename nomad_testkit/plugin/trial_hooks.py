@@ -1,7 +1,5 @@
 """Make a session a trial of the search for a culprit: it runs one test, may use mixed AMIs, and records nothing."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator
 from pathlib import Path

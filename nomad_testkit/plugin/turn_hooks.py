@@ -4,8 +4,6 @@ A test that is seen to do so waits before it begins. Any other waits at its firs
 cluster meanwhile.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Generator, Iterator
 from functools import partial
@@ -68,7 +66,7 @@ def pytest_fixture_post_finalizer(fixturedef: pytest.FixtureDef[Any], request: p
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
     """End a test's turn, unless a fixture of a wider scope still has a fault or a drain."""
     __tracebackhide__ = True
     try:

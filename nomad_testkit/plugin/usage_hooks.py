@@ -1,7 +1,5 @@
 """Hints for a pytest command line that misses the plugin's options or suites. They never change a run's result."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Generator, Iterable, Iterator
 

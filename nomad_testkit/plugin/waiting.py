@@ -1,7 +1,5 @@
 """Show what `require` waits for, in a line below pytest's own that vanishes at the end of the wait."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

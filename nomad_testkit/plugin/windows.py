@@ -1,7 +1,5 @@
 """On Windows, tests that need a cluster fail with one sentence, and all others run."""
 
-from __future__ import annotations
-
 import traceback
 from collections.abc import Generator
 from pathlib import Path

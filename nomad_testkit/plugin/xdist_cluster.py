@@ -1,7 +1,5 @@
 """The one target, cluster and AMI that the pytest-xdist workers of a run share."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator, Mapping

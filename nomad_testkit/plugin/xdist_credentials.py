@@ -4,8 +4,6 @@ Workers have no terminal to ask for an MFA code, and each code is valid only onc
 when the first worker needs credentials. They pass through execnet's channel, never a command line or a file.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

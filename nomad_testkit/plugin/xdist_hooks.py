@@ -1,7 +1,5 @@
 """Hooks for pytest-xdist: its controller shows what workers say, and keeps each group of tests in one worker."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
@@ -144,7 +142,7 @@ def _expected(run: str) -> FileLock | None:
         from nomad_testkit.runs.run import state_path
 
         return expect_worker(state_path(), run)
-    except (OSError, ValueError, RuntimeError, ImportError):  # RuntimeError: there is no home; ImportError: no fcntl
+    except OSError, ValueError, RuntimeError, ImportError:  # RuntimeError: there is no home; ImportError: no fcntl
         return None
 
 

@@ -1,7 +1,5 @@
 """Distribute tests to pytest-xdist's workers: each group to one worker, the rest to whichever is free."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

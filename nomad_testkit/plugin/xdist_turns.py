@@ -3,8 +3,6 @@
 The kernel releases the locks of a dead worker. Workers cannot deadlock, because one that waits holds no turn.
 """
 
-from __future__ import annotations
-
 import secrets
 import threading
 from collections.abc import Callable

@@ -9,8 +9,6 @@ The workers coordinate by file locks, which the kernel releases when a worker di
 - each cluster has a folder for the workers' turns.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging
@@ -20,7 +18,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.errors import (
     FailedBefore,
@@ -39,7 +37,6 @@ from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
 logger = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 RUN_VARIABLE = "PYTEST_XDIST_TESTRUNUID"
 WORKER_VARIABLE = "PYTEST_XDIST_WORKER"
@@ -146,7 +143,7 @@ class WorkerGroup:
         self._run = self._members = None
 
     @contextmanager
-    def shared(
+    def shared[T](
         self,
         name: str,
         make: Callable[[], AbstractContextManager[T]],
@@ -189,7 +186,7 @@ class WorkerGroup:
             resource.owner.release()
 
     @contextmanager
-    def _alone(self, name: str, make: Callable[[], AbstractContextManager[T]]) -> Iterator[T]:
+    def _alone[T](self, name: str, make: Callable[[], AbstractContextManager[T]]) -> Iterator[T]:
         """Use a resource without other workers."""
         if name in self._failed:
             raise self._failed[name]
@@ -232,7 +229,7 @@ class WorkerGroup:
         return Ok(result["description"])
 
     @contextmanager
-    def _own(
+    def _own[T](
         self,
         resource: _Resource,
         make: Callable[[], AbstractContextManager[T]],
@@ -252,7 +249,7 @@ class WorkerGroup:
             raise
 
     @contextmanager
-    def _use(
+    def _use[T](
         self,
         resource: _Resource,
         attach: Callable[[Mapping[str, Any]], AbstractContextManager[T]],

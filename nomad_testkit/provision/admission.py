@@ -1,7 +1,5 @@
 """Who may reach a run's hosts in an account: this machine and private networks, but nobody else on the internet."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Apply a plan: one API call after the other, each journaled before it is made."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

@@ -2,30 +2,24 @@
 
 # ruff: noqa: B027 (the optional methods do nothing)
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from nomad_testkit.extensions import PROVISIONERS, load
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.cluster.secrets import RunSecrets
-    from nomad_testkit.events import Progress
-    from nomad_testkit.examples.example import Example
-    from nomad_testkit.examples.roles import Roles
-    from nomad_testkit.runs.run import Run
-    from nomad_testkit.settings import Settings
-    from nomad_testkit.targets.network import Instance
-    from nomad_testkit.targets.source import Source
-
-T = TypeVar("T")
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.cluster.secrets import RunSecrets
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.examples.roles import Roles
+lazy from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.settings import Settings
+lazy from nomad_testkit.targets.network import Instance
+lazy from nomad_testkit.targets.source import Source
 
 
 @dataclass(frozen=True)
@@ -71,7 +65,7 @@ class Waiting(Protocol):
     def await_hosts(
         self, expected: Mapping[str, int], limits: Mapping[str, float | None] | None = None
     ) -> list[Host]: ...
-    def phase(self, name: str, probe: Callable[[], Ok[T] | Pending | Broken]) -> T: ...
+    def phase[T](self, name: str, probe: Callable[[], Ok[T] | Pending | Broken]) -> T: ...
 
 
 @dataclass

@@ -1,7 +1,5 @@
 """What the provisioners that deploy an example through an EC2 API share: the run's login, its tags, and the sweep."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Read the tags of cloud auto-join from user data, configuration files and their templates."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Refuse a discovery tag that another deployment uses: both clusters' agents would join each other."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace

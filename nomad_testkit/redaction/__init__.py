@@ -4,8 +4,6 @@ It hides the secrets that this process knows (`remember`), even if a tool has sh
 secret: private keys, AWS keys, well-known kinds of tokens, passwords in URLs, and values with the name of a secret.
 """
 
-from __future__ import annotations
-
 from nomad_testkit.redaction.arguments import hide_secret_arguments
 from nomad_testkit.redaction.known import KnownSecrets
 from nomad_testkit.redaction.names import hide_named_values, is_secret_name

@@ -1,7 +1,5 @@
 """Hide the item that follows a secret option in a list of arguments."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 grep runs the rows for IMAGE and AUDIT on hosts, so those must be extended regular expressions, as must the constants.
 """
 
-from __future__ import annotations
-
 UUID = "[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}"
 """The form of the agents' tokens, but also of their ids."""
 KEY_LABEL = "[A-Z0-9 ]*PRIVATE KEY"

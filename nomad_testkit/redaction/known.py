@@ -1,7 +1,5 @@
 """Hide secrets with known values, even if a tool has shortened them."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterable, Sequence

@@ -1,7 +1,5 @@
 """Hide values with the name of a secret, in any common notation."""
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.redaction.formats import UUID

@@ -1,7 +1,5 @@
 """Hide private keys, even if they are incomplete, behind a log's prefixes or escaped as in JSON."""
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.redaction.formats import KEY_LABEL

@@ -1,7 +1,5 @@
 """Mask a line of a team's code or script, which has no settings that are known to be safe."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

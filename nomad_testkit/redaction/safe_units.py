@@ -1,7 +1,5 @@
 """Mask systemd's units and environment files: only the values of known directives, options and variables remain."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The forms of names and values that may be printed. A value also needs a setting that is known to hold no secret."""
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.redaction import HIDDEN

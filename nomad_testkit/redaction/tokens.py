@@ -1,7 +1,5 @@
 """Hide secrets by their form or context: AWS keys, tokens, passwords in URLs."""
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.redaction.formats import OUTPUT, UUID, formats

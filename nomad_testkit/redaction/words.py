@@ -1,7 +1,5 @@
 """The replacement of secrets, and words that are not secrets."""
 
-from __future__ import annotations
-
 import re
 
 HIDDEN = "(hidden)"

@@ -1,7 +1,5 @@
 """The picture of a rollout or another operation: its steps, the hosts by AMI, drains, leaders and lost requests."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Print a long sentence whole, a clause to a line. Cutting one may lose a word such as "not"."""
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.words import cut_middle

@@ -1,7 +1,5 @@
 """What a night ends with. The terminal, the top of the report and GitHub's summary all show this one value."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Collect the events of the process that runs tests, and make a report of all tests and events."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time
@@ -25,6 +23,7 @@ from nomad_testkit.report.jobs import job_lines
 from nomad_testkit.report.model import ClusterRecord, Outcome, RunOutcome, RunReport, TestRecord, healed
 from nomad_testkit.report.words import short
 from nomad_testkit.results.result import Result
+lazy from nomad_testkit.cluster.check import count_unseen
 
 Facts = dict[str, Any]
 """JSON types, which a worker of pytest-xdist can send to the controller."""
@@ -188,7 +187,6 @@ class Collector:
         unseen = [(check.name, check.why_not) for check in checks if not check.looked_at]
         if not unseen:
             return job_lines(self._jobs)
-        from nomad_testkit.cluster.check import count_unseen
 
         return [*job_lines(self._jobs), *count_unseen(unseen, len(checks))]
 

@@ -4,8 +4,6 @@ The summary has the verdict, the warnings and errors of the hosts that it names,
 test's jobs. `evidence.collect` has already redacted the files.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
@@ -279,7 +277,7 @@ def _most_knowing(folder: Path) -> Mapping[str, Any]:
     for place in _places(folder):
         try:
             answers = json.loads((folder / place.folder / "nomad-api.json").read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         lists = {key: value for key, value in answers.items() if isinstance(value, list)}
         if _events(lists) > _events(best):

@@ -1,12 +1,11 @@
 """Annotations and job summaries of GitHub Actions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from nomad_testkit.substitutions import HEADING
+lazy from nomad_testkit.audit.result import urgency
 
 
 class Failure(NamedTuple):
@@ -67,7 +66,6 @@ def audit_summary(entries: Sequence[Mapping[str, Any]]) -> str:
     entries = [entry for entry in entries if not entry.get("known")]
     if not entries:
         return ""
-    from nomad_testkit.audit.result import urgency
 
     lines = ["", "#### Audit", "", "| status | rule | hosts | found | remedy |", "|---|---|---|---|---|"]
     for entry in sorted(entries, key=urgency):

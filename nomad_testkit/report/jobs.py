@@ -1,7 +1,5 @@
 """The rows of a project's jobs, for the terminal and the page."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -71,6 +69,9 @@ def job_lines(events: Iterable[JobEvent]) -> list[str]:
                 cells.append([row.job, row.after, row.cause])
                 cells += [["", "", f"warning: {text}"] for text in row.warnings]
         widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
-        lines += [f"{title}:", *(f"  {'  '.join(map(str.ljust, line, widths))}".rstrip() for line in cells)]
+        lines += [
+            f"{title}:",
+            *(f"  {'  '.join(map(str.ljust, line, widths, strict=False))}".rstrip() for line in cells),
+        ]
         lines.append(f"  {judged_line(rows)}")
     return lines

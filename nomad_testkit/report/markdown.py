@@ -1,7 +1,5 @@
 """A night's closing as Markdown, for the summary of a job. Our sentences are prose; only quoted lines are code."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The values of a report: a run, its clusters, and its tests with their checks, faults and healing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Find the commit, branch and CI job of a run."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

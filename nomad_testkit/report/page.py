@@ -1,7 +1,5 @@
 """Render the report's page: one HTML file that includes its styles and drawings and loads nothing."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os
@@ -30,6 +28,7 @@ from nomad_testkit.report.timelines import deployment_timeline, run_timeline
 from nomad_testkit.report.topology import by_group, host_names, titles, topology
 from nomad_testkit.report.words import format_duration, format_time, short
 from nomad_testkit.words import counted
+lazy from nomad_testkit.audit.result import urgency
 
 _INSTANCE = re.compile(r"\bi-[0-9a-f]{8,17}\b")
 _MOST_FILES = 120
@@ -182,8 +181,6 @@ def findings(report: RunReport) -> list[Mapping[str, Any]]:
     """List the entries of the run's audits, the most urgent first."""
     entries = [entry for test in report.tests for entry in test.findings]
     if entries:
-        from nomad_testkit.audit.result import urgency  # slow: it loads the rules
-
         entries.sort(key=lambda entry: (urgency(entry), bool(entry.get("known"))))
     return entries
 
@@ -269,7 +266,6 @@ class Evidence:
 
 def evidence_files(place: Path, folder: Path) -> Evidence:
     """List a folder of evidence, with links relative to the page's folder."""
-
     paths = sorted(path for path in place.rglob("*") if path.is_file()) if place.is_dir() else []
     files = tuple((str(path.relative_to(place)), _link(path, folder)) for path in paths[:_MOST_FILES])
     return Evidence(_relative(place, folder), _link(place, folder) + "/", files, max(0, len(paths) - _MOST_FILES))
@@ -299,7 +295,7 @@ def _template() -> jinja2.Template:
     environment.filters.update(filters)
     # The styles and the script contain no text of a run.
     for name, file in (("style", "page.css"), ("script", "page.js")):
-        environment.globals[name] = Markup((folder / file).read_text(encoding="utf-8"))  # noqa: S704
+        environment.globals[name] = Markup((folder / file).read_text())  # noqa: S704
     digest = hashlib.sha256((folder / "page.js").read_bytes()).digest()
     environment.globals["script_hash"] = f"sha256-{base64.b64encode(digest).decode()}"
     return environment.get_template("page.html.j2")

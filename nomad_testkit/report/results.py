@@ -1,7 +1,5 @@
 """A session's results: those that its tests have produced, and one for each test."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

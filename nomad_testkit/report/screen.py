@@ -1,7 +1,5 @@
 """Fit a night's closing on one screen. What has no room is named by its topic, and the report has all of it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Two pictures on a time axis: how the hosts of a deployment booted, and what happened to the cluster until its end."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The hosts of a cluster as the page names and maps them: by group and number, and by zone."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Format durations, times, the names of tests, and the place of their evidence."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 

@@ -1,7 +1,5 @@
 """The one matcher for accepted failures, waivers and --accept-losses."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The repository's files with the accepted failures."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping, Sequence
@@ -57,8 +55,6 @@ def read_accepted(file: Path) -> list[Accepted]:
     """Read a file and the directory beside it; both may be missing. Raise UsageError."""
     files = [file, *_files_in(file.with_name(FOLDER))]
     return [entry for one in files for entry in parse_accepted(_content_of(one), one)]
-
-
 
 
 def add_accepted(file: Path, acceptances: Sequence[Accepted]) -> list[Accepted]:

@@ -1,7 +1,5 @@
 """Choose the part of a failed assertion that tells it from another one, and repeats on another deployment."""
 
-from __future__ import annotations
-
 import re
 import traceback
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Decide which accepted items cover an item that was found: it has their text, and is no worse."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections import Counter
@@ -15,8 +13,6 @@ _KEPT = re.compile(r"; still (?=allowed on )")
 _MEASURE = re.compile(r"<(\d+(?:\.\d+)?) ([-+±])(\d+)%>")
 _GROUP = re.compile(r"(?:(\d{1,9}) )?([\w-]*#)")
 _HOSTS = re.compile(rf"<{_GROUP.pattern}(, {_GROUP.pattern})*>")
-
-
 
 
 def without_check_output(text: str) -> str:

@@ -3,8 +3,6 @@
 Users' files hold items, so their form is a stored format. `coverage` reads it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import Counter

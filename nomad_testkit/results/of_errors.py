@@ -1,22 +1,17 @@
 """The failed results that an error stands for."""
 
-from __future__ import annotations
-
 import re
 import sysconfig
 import traceback
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 from nomad_testkit.errors import Cause, TestkitError, causes_of, full_message, headline, wrapped_errors
 from nomad_testkit.results.assertions import asserted, statement
 from nomad_testkit.results.items import item_of, items_of_clauses
 from nomad_testkit.results.result import CHECK, DEFECT, ERROR, FAILED, FINDING, Result, id_of
 from nomad_testkit.results.values import value_of
-
-E = TypeVar("E", bound=BaseException)
 
 FOUND = "found"
 """The value of a defect whose subject says all about it."""
@@ -43,7 +38,7 @@ _RULES = {"task-restarted": "kill-mode", "agent-not-restarted": "no-restart"}
 """The audit rule that predicts each kind of cause."""
 
 
-def with_results(error: E, results: Iterable[Result]) -> E:
+def with_results[E: BaseException](error: E, results: Iterable[Result]) -> E:
     """Attach failed results to an error, and return it. Those without a cause will get the error's message."""
     setattr(error, _RESULTS, tuple(results))
     return error

@@ -1,7 +1,5 @@
 """The results of checks, actions and jobs, from their events."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from nomad_testkit.events import CheckEvent, JobEvent

@@ -1,7 +1,5 @@
 """Tell apart the causes of failures that share an id. Only the outputs do: nothing here is stored or accepted."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,13 +1,11 @@
 """The record in which a test, a check, an action, a finding, a job and a difference each end."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
-from typing import Any, Final, Literal, TypeVar, get_args
+from typing import Any, Final, Literal, get_args
 
 Outcome = Literal["passed", "warned", "not judged", "failed"]
 """From the best to the worst."""
@@ -31,8 +29,6 @@ ONCE = "once"
 OF_THE_PLAN = "upgrade plan"
 """Begins the subject of each failure that a plan alone shows."""
 LOSS_REMEDY = "Restore it, or accept the regression if it is intended."
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -161,5 +157,5 @@ def _as_one(alike: Sequence[Result]) -> Result:
     )
 
 
-def _each_once(sequences: Iterable[Sequence[T]]) -> tuple[T, ...]:
+def _each_once[T](sequences: Iterable[Sequence[T]]) -> tuple[T, ...]:
     return tuple(dict.fromkeys(chain.from_iterable(sequences)))

@@ -1,7 +1,5 @@
 """What a finding of the audit is about, as values. Its sentence may change; these say whether it is the same one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, dataclass, fields, replace
 from typing import Any

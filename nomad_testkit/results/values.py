@@ -1,7 +1,5 @@
 """Describe what was found so that the same defect gets the same text on every deployment."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Decide a night from its plan, its results, the last good night's, and the acceptances. Nothing here does I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date

@@ -4,8 +4,6 @@ It is in /run, like the embedded EC2 that it leads to. The directories above it 
 is in it, but cannot move or replace it. Root never follows a link in it, and reads nothing from it but the sizes.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

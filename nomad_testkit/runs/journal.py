@@ -1,7 +1,5 @@
 """The append-only record of what a run creates, so that another process can destroy it."""
 
-from __future__ import annotations
-
 import json
 import os
 import threading

@@ -4,8 +4,6 @@ Only this module reads and writes the file, but for the sizes in a user's copy (
 records of any other: a field that it does not know is ignored, and one that is missing has a default.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Runs on this machine: a folder for each, with its journal, its SSH key and how to reach its cluster."""
 
-from __future__ import annotations
-
 import logging
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The substitutions of a deployment or a build, stored in the folder of its run or AMI for later verdicts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import AbstractContextManager

@@ -1,7 +1,5 @@
 """The tags of a run's resources, with its id and its expiry, and the kinds of resources in its journal."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Scenarios judge by Nomad's own response, also where they call a method of a job or an allocation."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Compare a cluster after one look, if that shows that its hosts have got nothing new and have lost nothing."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 
 from nomad_testkit.baseline.comparison import Comparison, compare

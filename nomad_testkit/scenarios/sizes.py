@@ -1,7 +1,5 @@
 """Require that a configuration has deployed as many servers and clients as the settings ask for."""
 
-from __future__ import annotations
-
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.results.result import DEFECT, FAILED, Result

@@ -1,7 +1,5 @@
 """Start the service of each of the team's timers once, and see how it ends."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from dataclasses import asdict

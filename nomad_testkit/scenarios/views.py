@@ -1,7 +1,5 @@
 """Observe the views of a fresh cluster's record."""
 
-from __future__ import annotations
-
 from collections import ChainMap
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The one reader of durations: in options, ini files, the environment and example.toml."""
 
-from __future__ import annotations
-
 import math
 import re
 

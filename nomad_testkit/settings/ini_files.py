@@ -1,7 +1,5 @@
 """Find and read a repository's settings: those in pytest's configuration file, then those in nomad-testkit.ini."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -11,8 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+lazy import iniconfig
+
 from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.settings import Setting, Settings, one_spelling, table
+lazy from nomad_testkit.files.toml import parse_toml
 
 logger = logging.getLogger(__name__)
 
@@ -173,10 +174,6 @@ def read_keys(file: Path) -> dict[str, object] | None:
 
     Raise SettingsError if the file is broken, unless it has nothing to do with Nomad.
     """
-    import iniconfig
-
-    from nomad_testkit.files.toml import parse_toml
-
     data = b""
     try:
         text = (data := file.read_bytes()).decode("utf-8-sig")

@@ -1,7 +1,5 @@
 """A line that names one more root module with its own settings: a lower root, or a further example of a night."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The lines of nomad_sources: which system or disk the embedded EC2 boots for an AMI that only AWS has."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

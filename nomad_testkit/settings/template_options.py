@@ -1,7 +1,5 @@
 """Options that say how the AMI is built, in place of the ini files' keys."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any

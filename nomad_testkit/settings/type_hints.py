@@ -1,7 +1,5 @@
 """Compare a value from a user with the type hint of its field."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import UnionType
 from typing import Any, Literal, Union, get_args, get_origin

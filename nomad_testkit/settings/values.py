@@ -1,7 +1,5 @@
 """Parsers of settings: each takes a text and raises Wrong with the expected format."""
 
-from __future__ import annotations
-
 import ipaddress
 import math
 import os
@@ -9,9 +7,12 @@ import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+lazy import pwd
 
 from nomad_testkit.files.existence import exists
 from nomad_testkit.settings.durations import FORMS, parse_duration
+lazy from nomad_testkit.extensions import JOB_SEARCHES, load
+lazy from nomad_testkit.redaction import HIDDEN, redact
 
 _TRUE, _FALSE = ("1", "true", "yes", "on"), ("0", "false", "no", "off")
 
@@ -63,8 +64,6 @@ def number_from(least: int, *, digits: int = 4) -> Parse:
 
 def shown(text: str) -> str:
     """Quote a wrong value for an error; a user may have given a token in place of its source."""
-    from nomad_testkit.redaction import HIDDEN, redact
-
     without_login = re.sub(r"(?<=://).*@", f"{HIDDEN}@", text)
     return repr(redact(re.sub(r"(://[^\s?]*\?)\S+", rf"\1{HIDDEN}", without_login)))
 
@@ -81,8 +80,6 @@ def assignment(pattern: str, expected: str) -> Parse:
 
 def users(text: str) -> tuple[int, ...]:
     """Read names or ids of users of this machine, with commas between them."""
-    import pwd
-
     uids = []
     for user in (part.strip() for part in text.split(",")):
         try:
@@ -203,8 +200,6 @@ def tests(text: str) -> Path:
 
 def jobs(text: str) -> Path:
     """Read a job file, or a directory or glob with job files or `nomad_job` resources, and make it absolute."""
-    from nomad_testkit.extensions import JOB_SEARCHES, load
-
     path = Path(text).expanduser().absolute()
     if not any(has_jobs(path) for has_jobs in load(JOB_SEARCHES)):
         found = "has no job file" if path.is_dir() else "matches no job file"

@@ -1,7 +1,5 @@
 """SSH to a host: commands and files over paramiko, one connection a host, usable from several threads."""
 
-from __future__ import annotations
-
 import io
 import logging
 import shlex
@@ -10,15 +8,14 @@ import threading
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, NoReturn
+from typing import IO, Any, NoReturn
+
+lazy import paramiko
 
 from nomad_testkit.errors import BrokenError, CommandFailed, HostError, NeedsSsh, WaitTimeout
 from nomad_testkit.ssh.channels import close_channel, collect, feed, open_channel, open_program, open_tunnel
 from nomad_testkit.ssh.keys import pinned, read_private_key
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
-
-if TYPE_CHECKING:
-    import paramiko
 
 KEEPALIVE = 15
 """Seconds between keepalive messages, so that a host that vanished is noticed while a command runs."""
@@ -144,8 +141,6 @@ class SshConnection:
         The program is ended on the host when the caller stops reading or this process dies. Raise HostError if the
         connection is lost, and CommandFailed if the program's status is not 0.
         """
-        import paramiko
-
         # sshd does not end a program when its channel closes, but closes the program's standard input.
         script = (
             f"exec 3<&0; {program} </dev/null & child=$!; {{ cat; kill $child; }} <&3 >/dev/null 2>&1 & watcher=$!;"
@@ -206,8 +201,6 @@ class SshConnection:
 
     def dial(self, address: str, port: int, *, timeout: float = ATTEMPT_TIMEOUT) -> socket.socket:
         """Open a TCP connection from the host, such as one to its loopback address. Raise OSError."""
-        import paramiko
-
         try:
             self.ensure(Deadline.after(max(timeout, min(self.patience, DIAL_PATIENCE))))
             client = self._client
@@ -282,7 +275,6 @@ class SshConnection:
             raise HostError(f"cannot use {self.key_path} as SSH key for {self.name}: {error}") from error
 
     def _attempt(self, key: paramiko.PKey, patience: float) -> Ok[paramiko.SSHClient] | Pending | Broken:
-        import paramiko
 
         client = paramiko.SSHClient()
         # Otherwise paramiko logs a traceback for every refused attempt.
@@ -330,7 +322,6 @@ class SshConnection:
     def _execute(
         self, command: str, *, timeout: float, sudo: bool, stdin: IO[bytes] | None
     ) -> tuple[int, bytes, bytes]:
-        import paramiko
 
         line = f"sudo -n -- sh -c {shlex.quote(command)}" if sudo and self.user != "root" else command
         deadline = Deadline.after(timeout)
@@ -359,7 +350,6 @@ class SshConnection:
 
     def _open_channel(self, deadline: Deadline) -> paramiko.Channel:
         """Open a channel, reconnecting if the connection is dead: nothing has been sent over it yet."""
-        import paramiko
 
         def attempt() -> Ok[paramiko.Channel] | Pending | Broken:
             self.ensure(deadline)

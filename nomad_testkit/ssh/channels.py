@@ -1,19 +1,16 @@
 """The channels of an SSH connection: the input and output of a command, and tunnels."""
 
-from __future__ import annotations
-
 import select
 import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import IO, TYPE_CHECKING, Any, cast
+from typing import IO, Any, cast
 from weakref import WeakKeyDictionary
 
-from nomad_testkit.wait import Deadline
+lazy import paramiko
 
-if TYPE_CHECKING:
-    import paramiko
+from nomad_testkit.wait import Deadline
 
 _CHUNK = 128 * 1024
 _CONNECTED = b"+"
@@ -67,8 +64,6 @@ def open_tunnel(
 
     The result is a real socket, since TLS needs a file descriptor. `sessions` counts those that sshd still allows.
     """
-    import paramiko
-
     try:
         return _as_half_closing_socket(open_channel(transport, "direct-tcpip", (address, port), timeout=timeout))
     except paramiko.ChannelException as error:
@@ -87,8 +82,6 @@ def open_tunnel(
 
 def open_program(channel: paramiko.Channel, command: str) -> socket.socket:
     """Run a command in a session; its standard input ends when the returned socket is closed. Raise OSError."""
-    import paramiko
-
     try:
         channel.exec_command(command)
     except (paramiko.SSHException, EOFError) as error:
@@ -113,8 +106,6 @@ def _as_socket(channel: paramiko.Channel, closed: Callable[[], None] = lambda: N
 
 def _as_half_closing_socket(channel: paramiko.Channel) -> socket.socket:
     """Return a socket whose directions end separately, as those of TCP do: a client may end its request, then read."""
-    import paramiko
-
     ours, theirs = socket.socketpair()
     ours.settimeout(None)  # whatever socket.setdefaulttimeout says, a connection may be idle
 
@@ -170,8 +161,6 @@ def _copy(
     source: socket.socket | paramiko.Channel, sink: socket.socket | paramiko.Channel, ours: socket.socket
 ) -> None:
     """Copy until either end closes, which ends the other direction's thread too."""
-    import paramiko
-
     with suppress(OSError, EOFError, paramiko.SSHException):
         while data := source.recv(_CHUNK):
             sink.sendall(data)
@@ -181,8 +170,6 @@ def _copy(
 
 def close_channel(channel: paramiko.Channel) -> None:
     """Close a channel; on a lost connection paramiko fails here too, which would replace the error that says so."""
-    import paramiko
-
     with suppress(paramiko.SSHException, OSError, EOFError):
         channel.close()
 

@@ -1,7 +1,5 @@
 """Ports on this machine's loopback address that lead through SSH, for programs that know only addresses."""
 
-from __future__ import annotations
-
 import logging
 import os
 import select

@@ -1,16 +1,13 @@
 """SSH keys: a run's own key pair, and private keys in the formats that OpenSSH and OpenSSL write."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy import paramiko
+lazy from cryptography.hazmat.primitives import serialization
+lazy from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from nomad_testkit.files.private import create_private
-
-if TYPE_CHECKING:
-    import paramiko
-
 
 OPENSSH_OPTIONS = (
     "-F", "none",  # the user's configuration is for other hosts
@@ -25,16 +22,14 @@ _PKCS8 = b"BEGIN PRIVATE KEY"
 
 def read_private_key(path: Path) -> paramiko.PKey:
     """Read a private key without a passphrase. Raise OSError, or the errors of paramiko and cryptography."""
-    import paramiko
-
     text = path.read_bytes()
     if _PKCS8 not in text:
         return paramiko.PKey.from_path(path)
     # OpenSSL 3 writes this format, which paramiko cannot read.
-    from cryptography.hazmat.primitives import serialization as keys
-
-    key = keys.load_pem_private_key(text, password=None)
-    openssh = key.private_bytes(keys.Encoding.PEM, keys.PrivateFormat.OpenSSH, keys.NoEncryption()).decode()
+    key = serialization.load_pem_private_key(text, password=None)
+    openssh = key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
+    ).decode()
     for kind in (paramiko.RSAKey, paramiko.ECDSAKey, paramiko.Ed25519Key):
         try:
             return kind.from_private_key(io.StringIO(openssh))
@@ -45,7 +40,6 @@ def read_private_key(path: Path) -> paramiko.PKey:
 
 def pinned(known: paramiko.PKey | None) -> paramiko.MissingHostKeyPolicy:
     """Return a policy that accepts any key if none is `known`, and otherwise only that key."""
-    import paramiko
 
     class Pinned(paramiko.MissingHostKeyPolicy):
         def missing_host_key(self, client: paramiko.SSHClient, hostname: str, key: paramiko.PKey) -> None:
@@ -60,9 +54,6 @@ def write_key_pair(path: Path) -> str:
 
     >>> public_key = write_key_pair(folder / "id_ed25519")  # doctest: +SKIP
     """
-    from cryptography.hazmat.primitives import serialization
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
     key = Ed25519PrivateKey.generate()
     secret = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()

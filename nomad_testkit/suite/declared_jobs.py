@@ -1,7 +1,5 @@
 """The test of a project's jobs on the cluster that it has declared. A review runs only some of them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

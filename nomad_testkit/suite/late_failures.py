@@ -1,7 +1,5 @@
 """Failures that must not keep a test from judging the rest."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

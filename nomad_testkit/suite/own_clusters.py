@@ -1,12 +1,9 @@
 """What the modules that break or change a cluster have in common. Each deploys one, unless it attaches."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -15,9 +12,7 @@ from nomad_testkit.checks import AgentName, NodeGone
 from nomad_testkit.faults.network import cannot_filter
 from nomad_testkit.plugin.attaching import attached_cluster
 from nomad_testkit.scenarios.rollout.change import why_too_small
-
-if TYPE_CHECKING:
-    from nomad_testkit.targets import Target
+lazy from nomad_testkit.targets import Target
 
 log = logging.getLogger(__name__)
 

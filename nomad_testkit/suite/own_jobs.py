@@ -1,11 +1,8 @@
 """The project's jobs in the bundled suites: which they are, and the fixtures that provide their images and Vault."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
@@ -18,9 +15,7 @@ from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
 from nomad_testkit.scenarios.jobs.sources import JobFile, read_jobs, with_spec
 from nomad_testkit.targets.embedded.registry import job_images
-
-if TYPE_CHECKING:
-    from nomad_testkit.operations.vault import Vault
+lazy from nomad_testkit.operations.vault import Vault
 
 _FIRST_WITH_IDENTITIES = "1.7.0"
 _VAULT: pytest.StashKey[Vault] = pytest.StashKey()

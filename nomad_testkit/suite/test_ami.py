@@ -7,8 +7,6 @@ A booted host has its own keys and ids; files of the image are older than the in
 What a test passes to `require_none` can be waived; any other failure cannot.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

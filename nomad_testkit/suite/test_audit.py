@@ -6,8 +6,6 @@ pytest --pyargs nomad_testkit.suite -m audit --nomad-attach staging --nomad-audi
 These tests are collected only if -m mentions `audit`, or if this module is an argument.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -5,8 +5,6 @@
 These tests deploy two small clusters of their own, one after the other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

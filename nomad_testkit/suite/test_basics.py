@@ -6,8 +6,6 @@ These tests use the session's cluster, after the cluster tests and before the re
 mentions `basics`, or if this module is an argument. None depends on another.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -6,8 +6,6 @@ Without KVM, QEMU emulates a processor, and this takes minutes. These tests are 
 if this module is an argument. What a test passes to `require_none` can be waived.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

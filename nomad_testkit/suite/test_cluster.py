@@ -1,7 +1,5 @@
 """The main job: a cluster forms, schedules, serves and forgets, seen from every server; the same in each topology."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, cast
 

@@ -7,8 +7,6 @@ This test is the first on the session's cluster, so that no other has left its t
 mentions `compare`, or if this module is an argument.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -20,7 +18,8 @@ from nomad_testkit.baseline.comparison import Comparison, compare, compare_views
 from nomad_testkit.baseline.difference import Difference, lines, require_no_loss
 from nomad_testkit.baseline.host_news import LEFT, differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
-from nomad_testkit.baseline.record import JOB_SPECS, Record, recorded_name, write_record
+from nomad_testkit.baseline.record import JOB_SPECS, Record, recorded_name
+from nomad_testkit.baseline.record_files import write_record
 from nomad_testkit.plugin.baseline_hooks import (
     NOT_COMPARED,
     STOPPED_WATCHING,

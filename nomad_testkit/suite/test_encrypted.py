@@ -3,8 +3,6 @@
 Ports are probed from their own host, so that a security group or a bind address hides no defect of an agent.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import socket

@@ -5,8 +5,6 @@
 These tests have a cluster of each topology to themselves, which has to be healthy before and after each test.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

@@ -5,8 +5,6 @@
 These tests have one cluster to themselves. The artifacts get its history and its faults.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@
 These tests have one cluster to themselves; each leaves it healthy.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

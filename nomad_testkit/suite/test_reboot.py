@@ -7,8 +7,6 @@ These tests use the session's cluster, after all others. They are collected only
 module is an argument.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

@@ -7,8 +7,6 @@ The tests have their own cluster. Without --nomad-ami the new AMI is the example
 --nomad-from-infrastructure starts from an earlier configuration.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Consul and Nomad servers run on separate hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from nomad_testkit import Cluster

@@ -1,7 +1,5 @@
 """A configuration of Terraform or OpenTofu is idempotent."""
 
-from __future__ import annotations
-
 import pytest
 
 from nomad_testkit import Cluster

@@ -3,8 +3,6 @@
 They may do anything to their hosts, so this test is the last one, and only a night collects it.
 """
 
-from __future__ import annotations
-
 import json
 
 import pytest

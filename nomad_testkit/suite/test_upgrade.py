@@ -6,8 +6,6 @@ These tests have a cluster to themselves. The bundled image gets an older Consul
 is upgraded to --nomad-consul-version or --nomad-consul-binary, if that is newer.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import nullcontext

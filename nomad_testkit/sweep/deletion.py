@@ -1,7 +1,5 @@
 """Delete one resource of each kind, with the calls that AWS requires before it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial

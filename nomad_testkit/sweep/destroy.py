@@ -1,13 +1,11 @@
 """Destroy a run's resources by tag and by journal, and prove that nothing is left."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from datetime import UTC, datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import TeardownError, TestkitError, WaitTimeout
 from nomad_testkit.runs.tags import (
@@ -42,11 +40,8 @@ from nomad_testkit.targets.aws.errors import (
 )
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 from nomad_testkit.words import counted
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.runs.journal import Entry, Journal
-
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.runs.journal import Entry, Journal
 
 logger = logging.getLogger(__name__)
 

@@ -1,7 +1,5 @@
 """EC2's resources besides those of the bundled modules: how to list them, confirm that they exist, and delete them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Find what runs an AMI or can launch it. AWS deregisters such an AMI without complaint, and the next launch fails."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """Lost runs: runs that own tagged resources in some region but no process."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterable, Iterator, Mapping, Set

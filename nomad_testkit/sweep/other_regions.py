@@ -1,7 +1,5 @@
 """The other regions that may have a copy of a run's AMI, which is destroyed with the run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Any
 

@@ -3,8 +3,6 @@
 Before version 1.0.2 of its plugin, Packer never tags its key pair, and tags an AMI only at the end of the build.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Find the resources of one run, or of all runs, by tag; or one resource by name if it bears the tag."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace

@@ -1,21 +1,17 @@
 """The resources of other services than EC2, by their ARNs: how to confirm that they exist, and to delete some."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.runs.tags import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_list, tag_value
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, is_not_found
 
-T = TypeVar("T")
-
 Tags = Iterable[Mapping[str, Any]]
-Call = Callable[[Any, str, str], T]
+type Call[T] = Callable[[Any, str, str], T]
 """Takes the service's client, the ARN and the name."""
 
 BUCKET = "S3 bucket"

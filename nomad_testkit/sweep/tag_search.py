@@ -4,15 +4,13 @@ The Resource Groups Tagging API is an index: it shows new resources late and del
 scaling groups, roles and users. So it only names candidates, which the service that owns them has to confirm.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.runs.tags import INSTANCE_PROFILE, ROLE, RUN_TAG, tag_value
 from nomad_testkit.sweep import ec2_kinds
@@ -31,8 +29,6 @@ from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, describe_error, is_denied, retry_transient
 from nomad_testkit.targets.aws.required_reads import TAG_INDEX
 from nomad_testkit.wait import Deadline
-
-T = TypeVar("T")
 
 Clients = Callable[[str], Any]
 """Returns the boto3 client of a service in one region."""
@@ -115,7 +111,7 @@ class TagSearch:
         arn = self._arns.get(resource.id) if resource.stays or resource.kind not in KINDS else None
         return (f"{resource.kind} {arn}" if arn else str(resource)) + (resource.stays and f": {resource.stays}")
 
-    def _ask(self, call: Callable[[], T]) -> T:
+    def _ask[T](self, call: Callable[[], T]) -> T:
         deadline = self._deadline.child(RETRY_SECONDS) if self._deadline else None
         return retry_transient("a search by tag", call, deadline=deadline)
 

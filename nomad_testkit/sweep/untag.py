@@ -1,7 +1,5 @@
 """Remove a run's tags from a resource that is not the run's, so that no sweep takes it for a leftover."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -3,20 +3,22 @@
 Only this package knows how they differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import Requirement, UsageError
 from nomad_testkit.settings import EC2_OPTIONS, Settings
 from nomad_testkit.targets.base import Target, as_target, has_ec2
 from nomad_testkit.targets.source import CONNECTED, Source
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.ec2.machines.isolation import untrusted
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.targets.aws.target import AwsTarget
+lazy from nomad_testkit.targets.connected.source import ConnectedSource
+lazy from nomad_testkit.targets.embedded.docker_image import docker_image_id
+lazy from nomad_testkit.targets.embedded.imported import home_of
+lazy from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 __all__ = [
     "Source",
@@ -48,7 +50,6 @@ def seconds_to_end(settings: Settings) -> float:
     """Return how long an interrupted process may take to end."""
     if settings.target != "aws":
         return _EMBEDDED_TEARDOWN_SECONDS
-    from nomad_testkit.targets.aws.target import AwsTarget
 
     return AwsTarget.teardown_seconds
 
@@ -62,11 +63,7 @@ def open_target(settings: Settings, *, progress: Progress) -> AbstractContextMan
     and Ec2Error if the embedded EC2 cannot be opened.
     """
     if settings.target == "aws":
-        from nomad_testkit.targets.aws.target import AwsTarget
-
         return AwsTarget.open(settings, progress=progress)
-    from nomad_testkit.targets.embedded.imported import home_of
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     if settings.ami and (home := home_of(settings.ami)) is not None:
         if given := [settings.sources[name] for name in ("region", *EC2_OPTIONS) if name in settings.sources]:
@@ -80,16 +77,11 @@ def open_target(settings: Settings, *, progress: Progress) -> AbstractContextMan
 
 def remedy_for_ami(target: Target, image_id: str) -> str:
     """Return the end of an error about an AMI that a target does not have: what to do, if there is more to say."""
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
     return f"; {target.remedy_for(image_id)}" if isinstance(target, EmbeddedTarget) else ""
 
 
 def require_trusted_builds(target: Target) -> None:
     """Raise UsageError if the provisioners of a build could take over this machine, and its user has not consented."""
-    from nomad_testkit.ec2.machines.isolation import untrusted
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
     if isinstance(target, EmbeddedTarget) and not target.boots_any_image:
         raise UsageError(untrusted("a build"))
 
@@ -102,8 +94,6 @@ def prepare_image(target: Target, example: Example) -> None:
 
 def own_image_for(target: Target, example: Example) -> str | None:
     """Return the target's own AMI that fits an example, such as one with Docker; None if it has none."""
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
     return target.own_image_for(example) if isinstance(target, EmbeddedTarget) else target.own_image
 
 
@@ -111,15 +101,12 @@ def is_own_image(target: Target, image_id: str) -> bool:
     """Whether the target has built this AMI for itself, with or without Docker."""
     if not target.own_image:
         return False
-    from nomad_testkit.targets.embedded.docker_image import docker_image_id
 
     return image_id in (target.own_image, docker_image_id(target.own_image))
 
 
 def without_stored_ami(target: Target, image_id: str) -> AbstractContextManager[bool]:
     """Take an AMI that `ami build` stored on this machine out of a target for a block; yield whether it was one."""
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
     return target.without_built(image_id) if isinstance(target, EmbeddedTarget) else nullcontext(False)
 
 
@@ -131,14 +118,9 @@ def attach_target(description: Mapping[str, Any], *, any_release: bool = False) 
     """
     name = description.get("name")
     if name == "aws":
-        from nomad_testkit.targets.aws.target import AwsTarget
-
         return AwsTarget.attach(description)
     if name == CONNECTED:
-        from nomad_testkit.targets.connected.source import ConnectedSource
-
         return ConnectedSource.attach(description)
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
     if name != EmbeddedTarget.name:
         expected = ", ".join((EmbeddedTarget.name, "aws", CONNECTED))

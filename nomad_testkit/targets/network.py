@@ -1,7 +1,5 @@
 """Networks and instances, as DescribeSubnets and DescribeInstances return them."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable

@@ -131,7 +131,7 @@ def test_a_task_that_cannot_run_shows_nomads_reason(nomad_cluster: Cluster, sour
 def test_a_job_file_with_a_mistake(nomad_cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "wrong.nomad.hcl"
     for mistake, said in (("cuont = 2", 'Did you mean "count"'), ("count = }", "Invalid expression")):
-        file.write_text(hcl(group=f"{mistake}\n"), encoding="utf-8")
+        file.write_text(hcl(group=f"{mistake}\n"))
         wanted = rf"{file}: Nomad cannot parse this job: .*input\.hcl:\d+,.*{said}"
         with pytest.raises(UsageError, match=wanted), nomad_cluster.submitted(file):
             pass
@@ -325,10 +325,10 @@ def test_variables_and_files_are_what_nomads_own_command_makes_of_them(
     nomad_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "told").mkdir()
-    (tmp_path / "told" / "words.txt").write_text("$${x}", encoding="utf-8")
+    (tmp_path / "told" / "words.txt").write_text("$${x}")
     job_file, var_file = tmp_path / "typed.nomad.hcl", tmp_path / "some.hcl"
-    job_file.write_text(TYPED, encoding="utf-8")
-    var_file.write_text('zones = ["file"]\nnumber = 2\n', encoding="utf-8")
+    job_file.write_text(TYPED)
+    var_file.write_text('zones = ["file"]\nnumber = 2\n')
     for name, value in {"number": "1", "zones": '["environment"]', "commented": "x"}.items():
         monkeypatch.setenv(f"NOMAD_VAR_{name}", value)
     with nomad_cluster.submitted(job_file, var_files=[var_file], tag=Text("1.10"), number=Text("1e3")) as job:
@@ -346,10 +346,10 @@ def test_files_are_found_where_nomads_own_command_finds_them(
     """From the current folder, whatever the path is made of; only if none is there, beside the job file."""
     for folder in ("jobs", "here"):
         (tmp_path / folder).mkdir()
-        (tmp_path / folder / "größe.txt").write_text(folder, encoding="utf-8")
+        (tmp_path / folder / "größe.txt").write_text(folder)
     job_file = tmp_path / "jobs" / "x.nomad.hcl"
     told = "told = /* from */ <<END\n${file(var.größe)}\nEND\n"
-    job_file.write_text('variable "größe" {}\n' + hcl(job=f"meta {{\n{told}}}"), encoding="utf-8")
+    job_file.write_text('variable "größe" {}\n' + hcl(job=f"meta {{\n{told}}}"))
     for folder, found in (("here", "here"), ("jobs", "jobs"), (".", "jobs")):
         monkeypatch.chdir(tmp_path / folder)
         assert parse(nomad_cluster.nomad, job_file, größe="größe.txt")["Meta"] == {"told": f"{found}\n"}
@@ -367,6 +367,6 @@ def test_a_job_in_json_runs(nomad_cluster: Cluster, tmp_path: Path, wrapped: boo
     for facts in (inspected, stopped):
         spec: Mapping[str, Any] = {"Job": facts} if wrapped else facts
         file = tmp_path / "job.json"
-        file.write_text(json.dumps(spec), encoding="utf-8")
+        file.write_text(json.dumps(spec))
         with nomad_cluster.submitted(file, name="json") as again:
             nomad_cluster.require(BatchCompleted(again, output="from JSON"), within=SECONDS)

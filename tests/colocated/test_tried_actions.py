@@ -112,7 +112,7 @@ def test_reloads_that_fail_with_and_without_an_exit_status(cluster: Cluster) -> 
         r"clients-1 .*: reload of consul: .* exited with 1: Error reloading: .*connection refused",
     )
     assert len(found) == len(expected), found
-    assert all(map(re.match, expected, sorted(found))), found
+    assert all(map(re.match, expected, sorted(found), strict=False)), found
 
 
 @pytest.mark.extensive

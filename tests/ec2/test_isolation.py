@@ -269,7 +269,7 @@ def init_of(box: Box) -> int:
     for pid in descendants(supervisors_of(box.cloud.warden_pid)[-1]):
         try:
             environment = Path(f"/proc/{pid}/status").read_text()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue  # it has exited meanwhile
         if "\nNSpid:\t" in environment and environment.split("\nNSpid:\t")[1].split("\n")[0].split()[1:][-1:] == ["1"]:
             name = subprocess.run(

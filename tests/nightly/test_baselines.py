@@ -14,7 +14,8 @@ from nomad_testkit import Cluster, Example, Settings, deployed
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.difference import lines
 from nomad_testkit.baseline.observer import probed
-from nomad_testkit.baseline.record import Record, write_record
+from nomad_testkit.baseline.record import Record
+from nomad_testkit.baseline.record_files import write_record
 from nomad_testkit.checks import NodesReady
 from nomad_testkit.plugin.topologies import TOPOLOGIES
 from nomad_testkit.targets import open_target

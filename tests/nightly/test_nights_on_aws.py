@@ -44,7 +44,11 @@ def test_the_account_keeps_the_last_good_ami(account: tuple[EmbeddedEc2, str], p
 
     first = night("true", 0)
     red = night("echo 'token = \"7d1f3c52-9a64-4be8-b0c7-52e6a1f4d903\"' | sudo tee /etc/app.conf >/dev/null", 1)
-    assert (first["from_amis"].get("default"), red["from_amis"].get("default"), kept()) == (None, first["ami"], {first["ami"], red["ami"]})
+    assert (first["from_amis"].get("default"), red["from_amis"].get("default"), kept()) == (
+        None,
+        first["ami"],
+        {first["ami"], red["ami"]},
+    )
     found = command("ami", "diff", first["ami"], red["ami"], "--json", *where)
     assert [(one["path"], one["lines"]) for one in found["files"]] == [("/etc/app.conf", [])]
     assert [one["key"] for one in red["changes"]] == ["/etc/app.conf"]

@@ -54,5 +54,3 @@ def test_the_example_tests(source: Path, beside: Shell) -> None:
         shutil.copytree(folder, examples / folder.name, ignore=shutil.ignore_patterns("conftest.py", "test_consul.py"))
     status, printed = beside.run("pytest --nomad-attach desk -m 'not encrypted' examples\n")
     assert (status, " passed" in printed) == (0, True)
-
-

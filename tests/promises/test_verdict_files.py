@@ -45,5 +45,3 @@ def test_a_review_writes_each_file_and_a_broken_branch_replaces_them(both: list[
     (today.folder / "terraform/needed.tf").write_text('variable "needed" { type = string }\n')
     today.kit("review", exits=2)
     assert not json.loads((today.folder / "nomad-artifacts/night.json").read_text())["passed"]
-
-

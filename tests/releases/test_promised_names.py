@@ -1,6 +1,6 @@
 """The names and commands that the last release's manual shows still work.
 
-That release has written surface.txt and commands.txt. Delete a line only together with an upgrade step in the changelog.
+That release has written surface.txt and commands.txt. A deleted line needs an upgrade step in the changelog.
 """
 
 import inspect

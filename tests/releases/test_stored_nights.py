@@ -23,7 +23,8 @@ from nomad_testkit import Settings
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis, last_good
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.migration import migrated
-from nomad_testkit.baseline.record import Record, read_file, read_record
+from nomad_testkit.baseline.record import Record
+from nomad_testkit.baseline.record_files import read_file, read_record
 from nomad_testkit.files.state import state_path
 from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.request import Places

@@ -1,7 +1,5 @@
 """Report pages in the system's Chromium, without network traffic."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The page in a real Chromium: on phones and desktops, dark, printed, by keyboard and with a screen reader."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

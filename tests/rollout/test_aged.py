@@ -1,7 +1,5 @@
 """An aged cluster with ACLs and TLS: its new servers load a snapshot, and the loss of its content is noticed."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

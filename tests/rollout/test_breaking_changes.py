@@ -1,7 +1,5 @@
 """A rehearsal names each breaking change of Nomad's upgrade guide that a job or an agent's setting can show."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path

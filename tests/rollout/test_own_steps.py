@@ -1,7 +1,5 @@
 """The steps of a rollout never cause its failure. One cluster of a server and two clients, whose clients are rolled."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Rollouts on one cluster of three servers and two clients, which starts with Nomad 1.9.7. The order matters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

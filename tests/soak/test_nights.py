@@ -6,8 +6,6 @@ the agents already, except for the tutorial's. Only the first night of a set-up 
 rollout alone; SOAK_WHOLE=1 runs all suites every night, and SOAK_WHOLE=0 never.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """A run in moto's account, as `up` leaves it: two servers and a client, without real hosts."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

@@ -6,8 +6,6 @@ and for the secrets that a thread collects from the folders of runs and clouds w
 source file is no secret.
 """
 
-from __future__ import annotations
-
 import html
 import os
 import re
@@ -132,7 +130,7 @@ def _without_style_sheet(text: str) -> str:
 
 @cache
 def _style_sheet() -> str:
-    return (resources.files("nomad_testkit") / "report/page.css").read_text(encoding="utf-8")
+    return (resources.files("nomad_testkit") / "report/page.css").read_text()
 
 
 def _changed(text: str, hidden: str) -> Iterator[tuple[int, str, str]]:

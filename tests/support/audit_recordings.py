@@ -200,13 +200,13 @@ def save(snapshots: dict[str, Json]) -> None:
         for before, name in pairwise(series):
             files[name] = difference(snapshots[before], snapshots[name])
     for name, content in files.items():
-        (FOLDER / f"{name}.json").write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
+        (FOLDER / f"{name}.json").write_text(json.dumps(content, indent=1) + "\n")
 
 
 @cache
 def load(name: str) -> Json:
     """Return a recording as the snapshot that it was. Change it only by `patched`."""
-    stored: Json = json.loads((FOLDER / f"{name}.json").read_text(encoding="utf-8"))
+    stored: Json = json.loads((FOLDER / f"{name}.json").read_text())
     (series,) = (series for series in SERIES if name in series)
     if name != series[0]:
         return dict(patched(load(series[series.index(name) - 1]), stored))

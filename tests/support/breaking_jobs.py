@@ -3,8 +3,6 @@
 Most are periodic, since the first broken service would stop the rollout and hide the others.
 """
 
-from __future__ import annotations
-
 import json
 
 from team_jobs import BATCH, NO_RETRY, job

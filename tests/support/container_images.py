@@ -1,7 +1,5 @@
 """Container images made of Debian's static busybox, as the archives that `docker save` writes."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -35,7 +35,7 @@ def ways_of(coverage: Coverage, package: str) -> dict[str, bool]:
     ways = {}
     for file in sorted((CHECKOUT / "nomad_testkit" / package).rglob("*.py")):
         missing = coverage.analysis2(str(file))[3]
-        for way in ways_in(file.read_text(encoding="utf-8"), has_rules="bundled" in file.parts):
+        for way in ways_in(file.read_text(), has_rules="bundled" in file.parts):
             note = "" if way.is_certain else " (it needs a statement of its own)"
             ways[f"{file.relative_to(CHECKOUT)}:{way.line}{note}"] = way.is_certain and way.line not in missing
     return ways

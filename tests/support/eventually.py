@@ -1,17 +1,14 @@
 """Wait for a condition in a test."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
-
-T = TypeVar("T")
 
 SECONDS = 240.0
 """The time limit for what is expected to happen, on however slow a machine; below the limits of a run itself."""
 
 
-def eventually(
+def eventually[T](
     what: str, look: Callable[[], T], holds: Callable[[T], object] = bool, *, seconds: float = SECONDS, where: str = ""
 ) -> T:
     """Call `look` until its result holds, by default until it is true, and return it; a time-out shows the last one."""

@@ -5,8 +5,6 @@ Packer gets a user with the policy of `iam-policy --packer`.
 Tests that do more than the kit itself, such as creating a role, use ``nomad_target.ec2.client``.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator, Mapping

@@ -16,7 +16,8 @@ from nomad_testkit.amis.build import BuiltAmi, keep_image
 from nomad_testkit.amis.inspection.difference import AmiDiff, FileChange
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.baseline.comparison import compare
-from nomad_testkit.baseline.record import Group, Record, read_record, write_record
+from nomad_testkit.baseline.record import Group, Record
+from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly import differences, preflight
 from nomad_testkit.nightly.session import launcher, suites

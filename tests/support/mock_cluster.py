@@ -1,7 +1,5 @@
 """The APIs of a healthy Nomad and Consul of any size behind one address, which a test can change."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator

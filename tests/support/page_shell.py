@@ -108,7 +108,7 @@ def shell_in(tmp_path: Path, programs: Path = Path(sys.executable).parent) -> It
 def go(name: str) -> str:
     try:
         return subprocess.run(["go", "env", name], capture_output=True, text=True, check=True).stdout.strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
 
 

@@ -1,7 +1,5 @@
 """Agents of Nomad and Consul that nomad_testkit did not start: plain processes in a network that only they have."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A Nomad and a Consul with ACLs, full of other people's things, which are reached only through a recording proxy."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -9,7 +9,6 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 from eventually import SECONDS
@@ -17,8 +16,6 @@ from eventually import SECONDS
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import ENV_PREFIX
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
-
-T = TypeVar("T")
 
 CONFTEST = """
 import os
@@ -101,7 +98,7 @@ class PytestRun:
         """The ids of the runs that it deployed."""
         return re.findall(r"deploying \S+ as (nt-\S+)", self.text)
 
-    def await_value(self, what: str, look: Callable[[], T | None]) -> T:
+    def await_value[T](self, what: str, look: Callable[[], T | None]) -> T:
         """Wait until `look` returns a value, and fail if the process ends before."""
 
         def probe() -> Ok[T] | Pending | Broken:
@@ -293,7 +290,7 @@ def alive(pid: int) -> bool:
     """Return whether a process runs, and is not a zombie."""
     try:
         return ") Z " not in Path(f"/proc/{pid}/stat").read_text()
-    except (FileNotFoundError, ProcessLookupError):  # the second if it is reaped while the file is open
+    except FileNotFoundError, ProcessLookupError:  # the second if it is reaped while the file is open
         return False
 
 

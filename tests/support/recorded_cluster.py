@@ -1,7 +1,5 @@
 """A cluster that answers from fixtures/recorded: what real agents said, through the real clients and parsers."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence
@@ -142,7 +140,7 @@ def with_votes(cluster: RecordedCluster, without: str = "") -> RecordedCluster:
 
 def recorded(name: str, monkeypatch: pytest.MonkeyPatch | None = None, *, host_names: bool = False) -> RecordedCluster:
     """Load a recording; with `monkeypatch`, its DNS answers too. With `host_names` agents have their default names."""
-    recording = json.loads((fixtures_dir() / "recorded" / f"{name}.json").read_text(encoding="utf-8"))
+    recording = json.loads((fixtures_dir() / "recorded" / f"{name}.json").read_text())
     answers: dict[str, Any] = recording["answers"]
     if host_names:
         answers = _with_host_names(answers, recording["hosts"])

@@ -22,4 +22,4 @@ def command_lines(page: str) -> Iterator[str]:
 if __name__ == "__main__":
     checkout = Path(sys.argv[1])
     pages = [checkout / "README.md", *checkout.glob("docs/**/*.md"), *checkout.glob("examples/**/*.md")]
-    print(*sorted({line for page in pages for line in command_lines(page.read_text(encoding="utf-8"))}), sep="\n")
+    print(*sorted({line for page in pages for line in command_lines(page.read_text())}), sep="\n")

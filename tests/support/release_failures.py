@@ -261,4 +261,4 @@ if __name__ == "__main__":
         for case, failures in failures_in(family).items()
         for one in failures
     ]
-    Path(sys.argv[1]).write_text("\n".join(map(as_toml, acceptances)), encoding="utf-8")
+    Path(sys.argv[1]).write_text("\n".join(map(as_toml, acceptances)))

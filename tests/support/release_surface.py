@@ -1,4 +1,4 @@
-"""List what a release's manual lets its users write, a line each: names with their arguments, commands, settings, fixtures.
+"""List what a release's manual shows, a line each: names with their arguments, commands, settings and fixtures.
 
 `archive_release` runs it with the release and its checkout, and stores what it prints as ``surface.txt``.
 """
@@ -58,7 +58,7 @@ def arguments(function: Any) -> str:
     """Return the names of a function's arguments and which have a default, as Python writes them."""
     try:
         signature = signature_of(function)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return ""
     plain = [
         one.replace(annotation=one.empty, default=one.default if one.default is one.empty else ...)

@@ -1,7 +1,5 @@
 """AMIs for rollouts on the embedded EC2, which take no time once the cache has their agents."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An HTTP server that answers as a test scripts it, for what real agents cannot be made to do, and records requests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -46,7 +46,7 @@ class Defects:
 
 
 class Allocation(dict[str, Any]):
-    def __init__(self, job: "Job", group: str) -> None:
+    def __init__(self, job: Job, group: str) -> None:
         self._job, self.group, self._pid = job, group, 10 * next(job.numbers)
         self.id = f"{self._pid:08x}-alloc"
         self.pids = [self._pid + offset for offset in range(job.defects.processes)]
@@ -81,7 +81,7 @@ class Allocation(dict[str, Any]):
 
 
 class Job:
-    def __init__(self, spec: dict[str, Any], name: str, defects: Defects, tasks: "Tasks") -> None:
+    def __init__(self, spec: dict[str, Any], name: str, defects: Defects, tasks: Tasks) -> None:
         self.spec, self.name, self.defects = spec, name, defects
         self.nomad, self.numbers = tasks.nomad, tasks.numbers
         self.id = f"{spec['ID']}-{next(self.numbers):06x}"
@@ -104,7 +104,7 @@ class Job:
         status = self.defects.deployment if next(self._deployments) >= self.defects.sound_deployments else "successful"
         return Deployment("d", status, "Failed due to progress deadline")
 
-    def dispatch(self, **_: object) -> "Job":
+    def dispatch(self, **_: object) -> Job:
         return self
 
     def stop(self) -> None:

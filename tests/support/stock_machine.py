@@ -1,7 +1,5 @@
 """Stock Debian machines: mmdebstrap installs them, and they boot as a container, or in qemu with KVM if that works."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Job files of a team: sound ones that look broken, and ones that break when a file appears on their host."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -11,7 +11,8 @@ import other_user
 import pytest
 from command_line import call
 
-from nomad_testkit.baseline.record import Group, Record, write_record
+from nomad_testkit.baseline.record import Group, Record
+from nomad_testkit.baseline.record_files import write_record
 from nomad_testkit.errors import NEEDS_ROOT
 from nomad_testkit.files.private import private_folder, replace_private
 from nomad_testkit.nightly.culprit.repository import changes_since

@@ -1,7 +1,5 @@
 """What tests without hosts share; boto3 and moto are imported only where a test asks for them."""
 
-from __future__ import annotations
-
 import gc
 import os
 from collections.abc import Callable, Iterator
@@ -10,6 +8,7 @@ from socketserver import BaseServer
 from typing import TYPE_CHECKING
 
 import pytest
+from lazy_names import no_patch_of_lazy_names  # noqa: F401
 from module_folders import folder_of_the_module  # noqa: F401
 from own_events import hidden_from_the_plugin  # noqa: F401
 from own_servers import only_own_servers  # noqa: F401

@@ -122,7 +122,7 @@ def test_no_page_has_a_directive() -> None:
 
 def test_the_reference_is_current() -> None:
     files = [path for path in reference_pages.FOLDER.iterdir() if path.is_file()]
-    committed = {path.name: path.read_text(encoding="utf-8") for path in files}
+    committed = {path.name: path.read_text() for path in files}
     made = reference_pages.pages()
     stale = sorted(name for name in {*committed, *made} if committed.get(name) != made.get(name))
     assert not stale, f"docs/reference is out of date; run `{reference_pages.COMMAND}`, and commit the result"

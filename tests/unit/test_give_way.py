@@ -14,12 +14,12 @@ WAITING = [sys.executable, "-c", "input()"]
 
 
 @pytest.fixture
-def process() -> Iterator["subprocess.Popen[bytes]"]:
+def process() -> Iterator[subprocess.Popen[bytes]]:
     with subprocess.Popen(WAITING, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL) as started:
         yield started
 
 
-def test_only_a_cloud_of_these_environments_counts(tmp_path: Path, process: "subprocess.Popen[bytes]") -> None:
+def test_only_a_cloud_of_these_environments_counts(tmp_path: Path, process: subprocess.Popen[bytes]) -> None:
     (tmp_path / "cloud-0").mkdir()
     (tmp_path / "cloud-0/cloud.json").write_text(json.dumps({"warden_pid": os.getpid()}))
     own = Path(Path("/proc/self/cmdline").read_text().partition("\0")[0]).parent
@@ -30,7 +30,7 @@ def test_only_a_cloud_of_these_environments_counts(tmp_path: Path, process: "sub
     assert not give_way.has_own_cloud(tmp_path, own)
 
 
-def test_the_priority_follows_the_clusters(process: "subprocess.Popen[bytes]", monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_priority_follows_the_clusters(process: subprocess.Popen[bytes], monkeypatch: pytest.MonkeyPatch) -> None:
     clusters, values = [False, True, False, False, False], list[int]()
     monkeypatch.setattr(os, "getpriority", lambda *_: 0)
     monkeypatch.setattr(give_way, "set_nice", lambda pid, nice: values.append(nice))
@@ -44,5 +44,5 @@ def test_the_priority_follows_the_clusters(process: "subprocess.Popen[bytes]", m
     assert values == [give_way.NICE, 0, 0]
 
 
-def test_it_reaches_the_workers(process: "subprocess.Popen[bytes]") -> None:
+def test_it_reaches_the_workers(process: subprocess.Popen[bytes]) -> None:
     assert {os.getpid(), process.pid} <= set(give_way.threads_of(os.getpid()))

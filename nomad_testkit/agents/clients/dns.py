@@ -1,7 +1,5 @@
 """DNS questions to a given server, such as a Consul agent, without this machine's resolver."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Callable

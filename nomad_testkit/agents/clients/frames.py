@@ -1,7 +1,5 @@
 """The frames in which Nomad streams a file: JSON objects, one after the other."""
 
-from __future__ import annotations
-
 import base64
 import json
 
@@ -22,7 +20,7 @@ def data_of_frames(text: str, url: str) -> bytes:
         try:
             frame, end = decoder.raw_decode(text, position)
             parts.append(base64.b64decode(frame.get("Data") or ""))
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             raise AgentApiError("nomad", url, 500, text[position : position + 500]) from None
         position = end
     return b"".join(parts)

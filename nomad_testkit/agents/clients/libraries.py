@@ -1,7 +1,5 @@
 """python-nomad and python-consul2 over our own session: for our clients' methods, and as their `raw` for users."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from copy import copy
 from types import SimpleNamespace
@@ -52,7 +50,7 @@ def call_library(
         result = call(library)
     except URLNotFoundNomadException:  # `options` and `check` have accepted this status
         return None
-    except (ValueError, consul.ConsulException):
+    except ValueError, consul.ConsulException:
         if responses:
             session.decode(responses[-1])  # raises our error for a body that is not JSON
         raise

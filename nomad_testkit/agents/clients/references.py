@@ -1,7 +1,5 @@
 """References such as ``${attr.kernel.name}`` in jobs, and what a wrong one was meant to be."""
 
-from __future__ import annotations
-
 import re
 
 # The valid beginnings of a reference in a constraint (Nomad's documentation of node variables).

@@ -1,7 +1,5 @@
 """`nomad alloc exec` without a terminal and without input: a WebSocket (RFC 6455) with JSON messages."""
 
-from __future__ import annotations
-
 import base64
 import json
 import secrets
@@ -35,7 +33,7 @@ class Output:
 
 def run_in_task(
     session: AgentSession, path: str, task: str, command: Sequence[str], seconds: float
-) -> Generator[Output, None, None]:
+) -> Generator[Output]:
     """Start a command, and yield its output each time that it grows, until the command has exited.
 
     Raises TimeoutError if the command takes longer than `seconds`, and AgentApiError.

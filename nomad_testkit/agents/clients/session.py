@@ -4,12 +4,10 @@ It ignores the environment: no proxy, netrc, CA bundle, NOMAD_* or CONSUL_* vari
 content.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any, ClassVar, Protocol, TypeVar
+from typing import Any, ClassVar, Protocol
 from urllib.parse import quote, urlsplit
 
 import requests
@@ -21,7 +19,6 @@ from nomad_testkit.agents.clients.transport import UNIX, Dial, Transport
 from nomad_testkit.errors import AgentApiError, root_cause
 from nomad_testkit.wait import Deadline
 
-T = TypeVar("T")
 LibraryCall = Callable[[Any], Any]
 """Calls one method of the client of python-nomad or python-consul2 that it is given, and returns the body."""
 
@@ -268,7 +265,7 @@ class AgentClient:
             why = "it knows no leader, so its answer may be out of date"
             raise AgentApiError(self.product, response.url, response.status_code, why)
 
-    def _ask(self, path: str, read: Callable[[Any], T], call: LibraryCall | None = None) -> T:
+    def _ask[T](self, path: str, read: Callable[[Any], T], call: LibraryCall | None = None) -> T:
         """Read an answer that every agent has; any other form is that of another program on its port.
 
         With `call`, the library requests the path.

@@ -1,7 +1,5 @@
 """Import a library although a module of the user's has its name, as a test helper `nomad.py` or `consul.py` does."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

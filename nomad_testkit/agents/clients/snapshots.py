@@ -1,7 +1,5 @@
 """Snapshots of the agents' servers: gzipped tars of a state, its metadata, and the SHA-256 sums of both."""
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

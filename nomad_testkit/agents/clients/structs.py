@@ -7,8 +7,6 @@ A shape is a type for a scalar or for a collection whose items are not decoded, 
 struct, or a `Map` or `Nullable`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The connections to one agent: over TCP or a Unix socket, with its name for TLS, and limited in number if need be."""
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

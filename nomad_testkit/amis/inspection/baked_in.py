@@ -3,8 +3,6 @@
 Files are searched on the host, and only their paths leave it; but the agents' configuration is read here.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Sequence

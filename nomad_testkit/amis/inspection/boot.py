@@ -1,7 +1,5 @@
 """Find the units that fail at boot, and reboot an instance."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Show the lines in which two versions of a file differ, as far as its format is known to be safe."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection
 from difflib import SequenceMatcher

@@ -1,13 +1,10 @@
 """Compare two images through an instance of each."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from nomad_testkit.amis.inspection import contents, disk
 from nomad_testkit.amis.inspection.changed_lines import Mask, changed_lines, mask_for, with_published
@@ -16,8 +13,6 @@ from nomad_testkit.amis.inspection.difference import AmiDiff, FileChange, change
 from nomad_testkit.amis.inspection.safe_config import UnparsableError
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.redaction import HIDDEN, redact, safe_values
-
-T = TypeVar("T")
 
 LARGEST = 65536
 """The size in bytes of the largest file whose lines are compared."""
@@ -63,7 +58,7 @@ def compare(old: Booted, new: Booted) -> AmiDiff:
     )
 
 
-def _both(read: Callable[[Booted], T], old: Booted, new: Booted) -> tuple[T, T]:
+def _both[T](read: Callable[[Booted], T], old: Booted, new: Booted) -> tuple[T, T]:
     pool = ThreadPoolExecutor(1)
     try:
         first, second = pool.submit(read, old), read(new)

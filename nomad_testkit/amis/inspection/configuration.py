@@ -1,7 +1,5 @@
 """Validate an agent's configuration with the agent itself, although user data has not completed it."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 import shlex

@@ -1,7 +1,5 @@
 """List what an image contains: its agents' versions, packages, enabled units, and the text of its files."""
 
-from __future__ import annotations
-
 import base64
 import io
 import re

@@ -1,11 +1,8 @@
 """What the suites `ami` and `boot` can find in an image, under the rule names that waivers take."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 from nomad_testkit.audit.findings import Finding
 from nomad_testkit.results.result import FAILED, FINDING, Result
@@ -44,7 +41,6 @@ RULES = {
 }
 """The remedy of each rule."""
 _FINDS = "nomad_testkit_finds"
-_Test = TypeVar("_Test", bound=Callable[..., None])
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,10 +88,10 @@ def require_none(defects: Iterable[Defect]) -> None:
         raise ImageDefects(found)
 
 
-def finds(*rules: str) -> Callable[[_Test], _Test]:
+def finds[Test: Callable[..., None]](*rules: str) -> Callable[[Test], Test]:
     """Declare the rules that a test checks; ``{agent}`` stands for its parameter."""
 
-    def declare(test: _Test) -> _Test:
+    def declare(test: Test) -> Test:
         setattr(test, _FINDS, rules)
         return test
 

@@ -1,7 +1,5 @@
 """The difference between two images, as text and as JSON."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace

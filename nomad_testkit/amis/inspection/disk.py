@@ -1,7 +1,5 @@
 """List every file on an instance's disks, and read the digests of some."""
 
-from __future__ import annotations
-
 import io
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The lines to paste for the two defects that nearly every template has, and the waiver for any defect."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from pathlib import Path

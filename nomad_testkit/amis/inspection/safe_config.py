@@ -1,7 +1,5 @@
 """Mask an agent's configuration: only the values of known settings remain."""
 
-from __future__ import annotations
-
 import re
 from fnmatch import translate
 

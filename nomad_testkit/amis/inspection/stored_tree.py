@@ -3,8 +3,6 @@
 Releases up to 0.10 did not record a waived finding, so this decides whether their AMIs may go into CI's cache.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Divide the difference between two trees into changes: a package is one, and so is any other file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The packages of Debian and Ubuntu."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Collection, Mapping

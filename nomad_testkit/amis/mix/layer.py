@@ -1,7 +1,5 @@
 """Write the layer of overlayfs that applies some changes to a tree."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Guess which changes have caused a failure. A wrong guess costs trials, and never changes what they prove."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections import Counter

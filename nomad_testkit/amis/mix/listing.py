@@ -1,7 +1,5 @@
 """List what differs between two stored AMIs, without what differs between any two builds."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What the databases of dpkg and rpm have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from pathlib import Path

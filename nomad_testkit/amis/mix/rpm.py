@@ -3,8 +3,6 @@
 With an older database, each file of a package is a change of its own.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sqlite3
 import struct

@@ -1,7 +1,5 @@
 """Describe a change with all its changed lines, masked as `ami diff` masks them."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import stat

@@ -1,7 +1,5 @@
 """The files of a stored AMI. An image is not trusted, so no link in it is followed on this machine."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import stat

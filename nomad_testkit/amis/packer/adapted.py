@@ -1,7 +1,5 @@
 """A template that is built without the guard: on the embedded target, or with the consent to build it as it is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """What Packer's provisioner `ansible` needs on this machine: its programs, a user, and an ssh that fits its proxy."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Choose a Packer that can build a template: the one in PATH if it fits, or else one that is downloaded."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

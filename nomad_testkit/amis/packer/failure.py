@@ -1,7 +1,5 @@
 """Find a failed provisioner's own error in Packer's output."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -4,8 +4,6 @@ Only what is known to be safe passes. The settings are those of the builder amaz
 https://developer.hashicorp.com/packer/integrations/hashicorp/amazon/latest/components/builder/ebs
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterable, Iterator, Sequence

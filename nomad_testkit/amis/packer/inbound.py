@@ -1,7 +1,5 @@
 """Keep the internet from a build instance in an account: Packer's own default is to admit 0.0.0.0/0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

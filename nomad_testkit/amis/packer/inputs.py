@@ -1,7 +1,5 @@
 """Choose the build and the variables for a Packer template, which need not know anything about this package."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

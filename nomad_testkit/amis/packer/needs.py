@@ -1,7 +1,5 @@
 """Which Packer and plugins a template needs, read from its files without running anything."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What a Packer template would run, read from its files: even `packer inspect` runs data sources and plugins."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """The files that a Packer build writes on this machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Give a build in an account the network that the preflight has checked, unless its template names one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Everything that precedes a build: the template's values, the guard, the choice of a Packer, and the changes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial

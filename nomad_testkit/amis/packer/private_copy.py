@@ -1,7 +1,5 @@
 """Write the copy of a template that a run builds: its AMI has the run's name, and everything has the run's tags."""
 
-from __future__ import annotations
-
 import json
 import re
 import tempfile

@@ -1,7 +1,5 @@
 """Validate templates and build AMIs with Packer. Every error includes Packer's own output."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging
@@ -234,7 +232,7 @@ def inspect(binary: Binary, template: Template, environment: Mapping[str, str]) 
         try:
             declared = {name: value and str(value) for name, value in document.get("variables", {}).items()}
             builds = [(one.get("name", one["type"]), one["type"]) for one in document.get("builders", ())]
-        except (AttributeError, KeyError, TypeError):  # `validate` says what is wrong
+        except AttributeError, KeyError, TypeError:  # `validate` says what is wrong
             declared, builds = {}, []
         return Declarations(used | declared, builds, [argument])
     text = "\n".join(_run(binary.path, ["inspect", str(argument)], environment, Deadline.after(VALIDATE_SECONDS)).texts)
@@ -255,7 +253,7 @@ def _json_template(file: Path) -> dict[str, Any]:
     """Read a JSON object; empty if the file has none."""
     try:
         return dict(json.loads(file.read_bytes()))
-    except (OSError, TypeError, ValueError, RecursionError):
+    except OSError, TypeError, ValueError, RecursionError:
         return {}
 
 

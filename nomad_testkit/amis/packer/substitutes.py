@@ -1,7 +1,5 @@
 """Replace what a template expects of the team's AWS account and the embedded EC2 does not have. Never for AWS."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Choose the agents that this machine verifies and uploads to a build, so that its instance downloads nothing."""
 
-from __future__ import annotations
-
 import sys
 
 from nomad_testkit.downloads.agents import Agent, get_agents

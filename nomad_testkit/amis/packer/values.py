@@ -1,7 +1,5 @@
 """Compute the values in a Packer template, as far as its variables, its locals and the environment decide them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -38,7 +36,7 @@ class Values(Evaluator):
             return value
         try:
             return self._computed(value)
-        except (UnknownError, RecursionError):
+        except UnknownError, RecursionError:
             return UNKNOWN
 
     def text(self, value: Any) -> str | None:

@@ -1,7 +1,5 @@
 """Rules: nothing is about to run out or expire."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Rules: only those who should can use the cluster."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterator, Sequence

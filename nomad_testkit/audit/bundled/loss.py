@@ -1,7 +1,5 @@
 """Rules: the cluster survives the loss of a host or a zone."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections import Counter

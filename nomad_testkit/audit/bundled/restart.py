@@ -1,7 +1,5 @@
 """Rules: the cluster survives a restart of an agent or a host."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Rules: the cluster runs the jobs that it seems ready for."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterator

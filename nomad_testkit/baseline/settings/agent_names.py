@@ -1,7 +1,5 @@
 """The settings in an agent's files and flags, and the keys under which the agent reports them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 

@@ -4,8 +4,6 @@ A setting that is removed needs none: the agent reports what has taken its place
 has written is the default, and they judge a baseline that does not say what the team had set.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from functools import cache

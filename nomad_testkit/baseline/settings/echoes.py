@@ -1,7 +1,5 @@
 """Reduce the differences that one edit of a setting causes in several sections to one."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import replace

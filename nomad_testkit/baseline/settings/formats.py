@@ -1,13 +1,13 @@
 """Read the settings in a file of the team: JSON, YAML, assignments with or without sections, or directives."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
 from typing import NamedTuple
+
+lazy import yaml
 
 from nomad_testkit.baseline.views.settings import lines_of
 
@@ -36,8 +36,6 @@ def settings_in(path: str, text: str) -> list[Setting]:
     >>> settings_in("/etc/a.ini", "[web]\nport = 80 # why"), settings_in("/etc/a.yml", "web:\n  port: ~")
     ([Setting(name='port', text='80', block='[web]')], [Setting(name='web.port', text='', block='')])
     """
-    import yaml
-
     with suppress(ValueError, RecursionError):
         return list(islice(_leaves(json.loads(text), ""), _MOST))
     if path.endswith((".yml", ".yaml")) or path.startswith("/etc/cloud/"):

@@ -1,7 +1,5 @@
 """Judge the changes of an agent's effective configuration by what its files and flags set."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

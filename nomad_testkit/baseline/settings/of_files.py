@@ -1,7 +1,5 @@
 """Record the settings in the team's own files, and judge them by their text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Judge the directives of the team's units by what systemd reports in effect."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace

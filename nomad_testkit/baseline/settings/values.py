@@ -1,7 +1,5 @@
 """What a record keeps of a setting's value, and the sentence for its change."""
 
-from __future__ import annotations
-
 import re
 from enum import Enum
 

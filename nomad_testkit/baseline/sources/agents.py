@@ -1,7 +1,5 @@
 """An agent's effective configuration and metrics, and a Nomad client's node, from their APIs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """The directives of the team's units and drop-ins, and what systemd has made of them, from the output of host.sh."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping

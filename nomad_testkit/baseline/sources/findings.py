@@ -1,7 +1,5 @@
 """The audit's findings as facts: what each is about, and its measured value."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -1,7 +1,5 @@
 """A host's own firewall rules, from `nft list ruleset` and `iptables-save`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A host's units, limits, ports and routes, and what a task sees there, from the output of host.sh."""
 
-from __future__ import annotations
-
 import re
 import stat
 from collections.abc import Iterable, Mapping

@@ -4,14 +4,12 @@ Most messages of a sound cluster depend on timing. So a kind counts only if the 
 other hosts can matter, or again and again while the cluster runs. Any other is recorded as seen at times.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from nomad_testkit.baseline.sources.agents import General
-from nomad_testkit.baseline.wording import checksum
+from nomad_testkit.baseline.wording import checksum, message_key
 from nomad_testkit.cluster.log_lines import Level, Message
 from nomad_testkit.redaction import redact
 
@@ -74,11 +72,6 @@ def agent_kinds(messages: Sequence[Message], since: float, general: General) -> 
             Kind(message_key(name), is_error, at_start or _recurs(own, since), is_current, redact(alike[-1].text))
         )
     return kinds
-
-
-def message_key(template: str) -> str:
-    """Return the checksum that stands for an agent's message, since any word of it may be a secret; a key stays."""
-    return template if re.fullmatch(r"message [0-9a-f]{4}", template) else f"message {checksum(template, 4)}"
 
 
 def program_kinds(messages: Sequence[Message], since: float, general: General) -> list[Kind]:

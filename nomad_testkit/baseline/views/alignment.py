@@ -1,7 +1,5 @@
 """Give chosen values the same names in the cloud's views of two records, so that only real changes differ."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping

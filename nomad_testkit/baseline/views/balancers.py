@@ -1,7 +1,5 @@
 """The load balancers in front of some hosts, by what they forward and not by their names."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Read what the cloud grants each group of a run's hosts. It uses only the API, so the hosts need not be up."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any

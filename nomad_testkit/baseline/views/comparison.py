@@ -1,7 +1,5 @@
 """Compare the groups of one view in two records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 

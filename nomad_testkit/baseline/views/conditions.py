@@ -4,8 +4,6 @@ Conditions on different keys are independent, so each key is tried alone: withou
 sides of every limit that either statement has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from ipaddress import ip_network

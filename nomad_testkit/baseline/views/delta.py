@@ -1,7 +1,5 @@
 """What the comparison of one section finds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Each fact is worded so that true, or a higher number, is more. Texts are choices, which may change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compare the team's own files on two hosts: what is gone, overridden, or newly writable by others."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """The team's own programs, settings and other files on a host: those that belong to no package."""
 
-from __future__ import annotations
-
 import base64
 import posixpath
 import re

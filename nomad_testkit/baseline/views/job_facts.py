@@ -1,7 +1,5 @@
 """Turn a parsed job into facts with the names that its file uses, and without secrets."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Which facts of a Nomad client a job asks for."""
 
-from __future__ import annotations
-
 from nomad_testkit.baseline.record import Facts, Value
 from nomad_testkit.baseline.views.delta import items_of
 from nomad_testkit.baseline.views.job_facts import STEP

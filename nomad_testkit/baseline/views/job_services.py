@@ -1,7 +1,5 @@
 """Which job needs which: the services that each registers and looks up, in the sections of a record."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
@@ -39,7 +37,7 @@ def _read(jobs: Iterable[Facts], key: str) -> set[Service]:
 def _is_among(wanted: Service, registered: Iterable[Service]) -> bool:
     """A reference that only a client can fill in may stand for anything."""
     patterns = ([re.sub(r"\$\{.*?\}", "*", part) for part in one] for one in registered)
-    return any(all(map(fnmatchcase, wanted, pattern)) for pattern in patterns)
+    return any(all(map(fnmatchcase, wanted, pattern, strict=False)) for pattern in patterns)
 
 
 def looks_up(job: Facts, other: Facts) -> bool:

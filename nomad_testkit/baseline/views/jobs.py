@@ -1,7 +1,5 @@
 """Compare the parsed jobs of two records: one difference for each edit. Only a lost service is a loss."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from nomad_testkit.baseline.record import JOB_SPECS, Facts, Group, Record, Value
@@ -105,7 +103,7 @@ def _renamed(old: Facts, new: Facts) -> dict[str, str]:
 def _change(was: Value, value: Value) -> Delta | None:
     """Describe what has happened to a setting, without its key; None if nothing has."""
     before, now = _lines(was), _lines(value)
-    if len(before) == len(now) and all(map(is_same_line, before, now)):
+    if len(before) == len(now) and all(map(is_same_line, before, now, strict=False)):
         return None
     old, new = ("".join(map(without_checksum, lines)) for lines in (before, now))
     is_list = isinstance(was, list) or isinstance(value, list)

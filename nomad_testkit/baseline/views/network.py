@@ -3,8 +3,6 @@
 The facts are the open ports for each peer. Blocks of addresses work as in a routing table: the narrowest one applies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network

@@ -5,8 +5,6 @@ for as it is written, so only a pattern that is at least as wide allows it. What
 unless a rule of the new role covers it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Sets of ports, over all protocols."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field

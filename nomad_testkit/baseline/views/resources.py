@@ -1,7 +1,5 @@
 """Compare the resources, outputs and versions of two fresh deployments."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 

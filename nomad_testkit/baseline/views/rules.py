@@ -4,8 +4,6 @@ Requests show that a permission is gone, but no set of requests shows that all a
 if a rule of the other role covers it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The settings in a team's files, and whether each is in effect."""
 
-from __future__ import annotations
-
 import json
 import posixpath
 import re
@@ -132,7 +130,7 @@ def setting_names(text: str) -> set[str]:
     """
     try:
         names = set(_keys(json.loads(text)))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         names = {match[1] for line in lines_of(text) if (match := re.fullmatch(_ASSIGNMENT, line))}
     return set(filter(is_name, names))
 

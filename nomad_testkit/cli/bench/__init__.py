@@ -1,11 +1,8 @@
 """Measure how long a deployment takes on this machine, and what a killed one leaves."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -15,9 +12,11 @@ from nomad_testkit.errors import SettingsError, errors_as
 from nomad_testkit.files.ownership import return_to_caller
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings import table as settings_table
-
-if TYPE_CHECKING:
-    from nomad_testkit.cli.bench.deploy import Measurement
+lazy from nomad_testkit.cli.bench.deploy import WORSE, Measurement, dump, load, measure, table
+lazy from nomad_testkit.cli.bench.soak import run_soak, summary
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.examples.settings import chosen_example
+lazy from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 DEFAULT_EXAMPLE = "nomad-consul-colocated-cluster"
 
@@ -32,7 +31,6 @@ def _numbers(context: click.Context, parameter: click.Parameter, value: str | No
 
 
 def _earlier(_: click.Context, __: click.Parameter, value: str | None) -> list[Measurement]:
-    from nomad_testkit.cli.bench.deploy import load
 
     if value is None:
         return []
@@ -71,11 +69,6 @@ def deploy(
     It also shows the floor: the same agents as plain processes, without hosts. Settings come from the environment,
     such as NOMAD_TESTKIT_CLIENTS.
     """
-    from nomad_testkit.cli.bench.deploy import WORSE, dump, measure, table
-    from nomad_testkit.examples.example import Example
-    from nomad_testkit.examples.settings import chosen_example
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
     say_ignored([one.key for one in settings_table()], "a benchmark takes its settings from the environment")
     settings = Settings.load(environ=os.environ)
     wanted = Example.load(example).with_settings(settings) if example else chosen_example(settings, DEFAULT_EXAMPLE)
@@ -94,7 +87,7 @@ def deploy(
     if compare or not as_json:
         click.echo(text, err=as_json)
     if save:
-        save.write_text(dump(measured), encoding="utf-8")
+        save.write_text(dump(measured))
         return_to_caller(save)
     fail_if(WORSE in text)
 
@@ -109,8 +102,6 @@ def bench_soak(runs: int, seed: int, as_json: bool) -> None:
     The whole machine is compared with its initial state, so do not start other clusters, containers or servers in
     the meantime.
     """
-    from nomad_testkit.cli.bench.soak import run_soak, summary
-
     whole, ended = run_soak(runs, seed=seed, progress=say)
     facts = {"seed": seed, "seconds": whole, "runs": [asdict(one) for one in ended]}
     answer(facts, summary(ended, whole=whole, seed=seed), as_json=as_json)

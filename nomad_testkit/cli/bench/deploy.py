@@ -1,7 +1,5 @@
 """Time whole deployments on the embedded EC2, and the floor beside them."""
 
-from __future__ import annotations
-
 import json
 import statistics
 import time
@@ -62,7 +60,7 @@ def load(path: Path) -> list[Measurement]:
     """Read what `dump` wrote, in any release. Raise OSError, ValueError, and TestkitError for a later format."""
     known = {one.name for one in fields(Measurement)}
     try:
-        measured = [dict(facts) for facts in json.loads(path.read_text(encoding="utf-8"))]
+        measured = [dict(facts) for facts in json.loads(path.read_text())]
         for facts in measured:
             require_format(path, facts)
         return [Measurement(**{name: value for name, value in facts.items() if name in known}) for facts in measured]

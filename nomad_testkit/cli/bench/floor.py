@@ -4,8 +4,6 @@ Each host's agents run in a network namespace with the host's address. All of th
 namespaces of their own, so that nothing outlives the measurement.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """What a run could leave on this machine: a snapshot before the run, to compare with one after it."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

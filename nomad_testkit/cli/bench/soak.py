@@ -1,7 +1,5 @@
 """Kill deployments at random moments, one after the other, and check each time that nothing is left."""
 
-from __future__ import annotations
-
 import os
 import random
 import subprocess

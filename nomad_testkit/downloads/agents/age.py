@@ -1,7 +1,5 @@
 """Report how far the default versions of Nomad and Consul are behind their latest releases."""
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections.abc import Sequence

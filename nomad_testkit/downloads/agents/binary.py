@@ -1,7 +1,5 @@
 """Identify a binary: its architecture from its ELF header, its name and version from its own output."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

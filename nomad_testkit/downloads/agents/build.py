@@ -1,7 +1,5 @@
 """Build an agent with Go, from the go.mod and go.sum in ``gomod/NAME/VERSION/``."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Get the package of an agent or tool from conda-forge, for machines that do not reach the release site."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

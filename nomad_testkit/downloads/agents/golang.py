@@ -1,7 +1,5 @@
 """Build a program with Go from a module with pinned dependencies, and check what this machine lacks for it."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A mirror of the release site, as a folder: hosts that do not reach the site install the agents from it."""
 
-from __future__ import annotations
-
 import zipfile
 from collections.abc import Sequence
 from pathlib import Path

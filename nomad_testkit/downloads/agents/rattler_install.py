@@ -4,16 +4,15 @@ Without a prefix it only looks whether the channel has the package. It runs in a
 nothing but py-rattler.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys
 from pathlib import Path
 
+lazy import rattler
+
 
 async def _install(channel: str, name: str, spec: str, prefix: str = "") -> None:
-    import rattler  # which only that environment has
 
     solved = await rattler.solve([channel], [spec], virtual_packages=rattler.VirtualPackage.detect())
     package = [record for record in solved if record.name.normalized == name]

@@ -1,7 +1,5 @@
 """Download an official release, and check it against its signed SHA256SUMS."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os
@@ -19,6 +17,7 @@ from nomad_testkit.downloads.source_images import transfer
 from nomad_testkit.downloads.source_images.transfer import Site, SourceUnavailable
 from nomad_testkit.errors import AgentSourceError, errors_as
 from nomad_testkit.events import Progress
+lazy from nomad_testkit.downloads.web import download_session
 
 OFFICIAL_SITE = "https://releases.hashicorp.com"
 SITE_VARIABLE = "NOMAD_TESTKIT_RELEASES_URL"
@@ -39,7 +38,6 @@ _KEY_ID = "72D7468F"
 
 The plain .sig of old releases is by a revoked key; new releases may have only that one, by the current key.
 """
-
 
 
 class ReleaseUnavailable(AgentSourceError):
@@ -99,12 +97,12 @@ def newest_version(name: Product) -> str:
 
 def versions_if_reachable(name: Product) -> list[str]:
     """List the site's final versions, or none unless it responds at the first try and without delay."""
-    from nomad_testkit.downloads.web import download_session
-
     try:
         with download_session() as session:
-            return finals(session.get(f"{site()}/{name}/index.json", timeout=transfer.CONNECT_SECONDS).json()["versions"])
-    except (OSError, ValueError, KeyError, TypeError):
+            return finals(
+                session.get(f"{site()}/{name}/index.json", timeout=transfer.CONNECT_SECONDS).json()["versions"]
+            )
+    except OSError, ValueError, KeyError, TypeError:
         return []
 
 
@@ -163,10 +161,6 @@ def download(name: Product, version: str, sha256: str, folder: Path, progress: P
 def zip_name(name: Product, version: str) -> str:
     """Return the name of a release's file for this machine."""
     return f"{name}_{version}_linux_{machine_architecture()}.zip"
-
-
-
-
 
 
 def _read(url: str, *, reached: bool = False) -> bytes:

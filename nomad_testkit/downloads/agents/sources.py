@@ -1,7 +1,5 @@
 """Try the sources of an agent in order, and explain why each of them failed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """Get a tool that runs on this machine, such as Packer: from the cache, the official release, or conda-forge."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from nomad_testkit.downloads.agents import conda, release

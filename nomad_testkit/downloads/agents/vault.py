@@ -1,7 +1,5 @@
 """Get a Vault binary: from PATH, the cache, the official release, or conda-forge."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

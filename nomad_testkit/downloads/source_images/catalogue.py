@@ -5,8 +5,6 @@ image artifacts". Debian's layout is that of its tool debian-cloud-images, and i
 That tool registers AMIs without ImdsSupport and BootMode; the other vendors' values are those of DescribeImages.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from pathlib import Path

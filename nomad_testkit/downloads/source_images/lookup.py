@@ -1,7 +1,5 @@
 """A request for an AMI, as a client sends it to EC2 or Systems Manager."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from collections.abc import Mapping, Sequence

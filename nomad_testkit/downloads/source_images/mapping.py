@@ -1,7 +1,5 @@
 """Find the line of nomad_sources for a lookup."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from fnmatch import fnmatchcase

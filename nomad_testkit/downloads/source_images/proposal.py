@@ -1,7 +1,5 @@
 """Propose a line of nomad_sources from what a repository reveals about an image."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

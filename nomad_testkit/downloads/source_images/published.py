@@ -1,7 +1,5 @@
 """Find a build on its vendor's site, and download it; the checksum and its signature are verified."""
 
-from __future__ import annotations
-
 import fnmatch
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Get files from a site of images or releases, or its mirror, over connections that stall or break."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,11 +8,14 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+lazy import requests
+
 from nomad_testkit.downloads.retries import ATTEMPTS
 from nomad_testkit.downloads.sites import BUSY, mib
 from nomad_testkit.errors import ImageError, root_cause
 from nomad_testkit.events import Progress
 from nomad_testkit.files.disk_space import free_bytes
+lazy from nomad_testkit.downloads.web import download_session
 
 # Short, since agents and templates for Debian 12 are built without a site that is unreachable.
 CONNECT_SECONDS = 3.05
@@ -110,10 +111,6 @@ class Site:
             with _local(url) as body:
                 yield body
             return
-        # Imported late, since every pytest run on the machine loads the plugin, and few download anything.
-        import requests
-
-        from nomad_testkit.downloads.web import download_session
 
         headers = {"Accept-Encoding": "identity", **({"Range": f"bytes={start}-"} if start else {})}
         try:

@@ -1,7 +1,5 @@
 """What moto's Athena lacks for Terraform: the defaults of a work group, and its tags if it has none."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from moto.athena.models import AthenaBackend

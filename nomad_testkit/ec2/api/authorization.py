@@ -4,8 +4,6 @@ A call needs permission for each resource that it names or creates and for each 
 as listed in AWS's Service Authorization Reference.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime

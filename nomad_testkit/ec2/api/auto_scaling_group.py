@@ -4,8 +4,6 @@ The User Guide has "Auto Scaling groups with multiple instance types and purchas
 and "Prepare to add a lifecycle hook" for notifications.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import logging

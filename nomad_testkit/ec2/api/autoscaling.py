@@ -1,7 +1,5 @@
 """moto's Auto Scaling API, corrected, and with the requests that it lacks."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from types import SimpleNamespace

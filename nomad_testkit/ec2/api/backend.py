@@ -1,7 +1,5 @@
 """moto's EC2, extended to control real machines. Each override corrects a difference between moto and AWS."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Mapping
@@ -39,6 +37,7 @@ from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.isolation import untrusted
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG, USUAL_MHZ, MachineSpec, Size
 from nomad_testkit.errors import TestkitError
+lazy from nomad_testkit.ec2.api.ssm import parameter
 
 log = logging.getLogger(__name__)
 
@@ -209,7 +208,6 @@ class Instances(Ec2Part):
         scheme, _, name = (image_id or "").partition("resolve:ssm:")
         if scheme or not name:
             return image_id
-        from nomad_testkit.ec2.api.ssm import parameter
 
         ami: str | None = parameter(self.account_id, self.region_name, name)
         if ami is None and name.startswith("/aws/service/"):

@@ -1,7 +1,5 @@
 """Endpoints of EC2 Instance Connect, which moto lacks. They are only recorded: no tunnel leads through them."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Any
 

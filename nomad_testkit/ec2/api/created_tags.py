@@ -1,7 +1,5 @@
 """Tag a new resource as its request says; moto ignores TagSpecifications for some kinds, such as DHCP options."""
 
-from __future__ import annotations
-
 import re
 from http import HTTPStatus
 from typing import Any

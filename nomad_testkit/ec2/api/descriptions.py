@@ -1,7 +1,5 @@
 """Refuse the descriptions of security groups and their rules that AWS refuses, before a request changes anything."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Pass public downloads under names of AWS on to the internet; the API gets every other request."""
 
-from __future__ import annotations
-
 import http.client
 import ipaddress
 import socket
@@ -10,13 +8,13 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
 from functools import cache
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from dnslib import QTYPE, DNSError, DNSRecord
 from werkzeug.datastructures import EnvironHeaders
 from werkzeug.wrappers import Response
 from werkzeug.wsgi import ClosingIterator
+lazy from moto.s3.models import s3_backends
 
 from nomad_testkit.downloads.tls import tls_context
 from nomad_testkit.ec2.api.errors import ApiError
@@ -25,10 +23,8 @@ from nomad_testkit.ec2.vpc.download_names import CHECK_IP, Download, public_down
 from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER
 from nomad_testkit.ec2.vpc.network import INTERNET_LINK
 from nomad_testkit.errors import errors_as
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.api.hardware import Hardware
-    from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
+lazy from nomad_testkit.ec2.api.hardware import Hardware
+lazy from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
 
 _SECONDS = 60.0
 _CHUNK = 1 << 18
@@ -113,7 +109,6 @@ class PublicDownloads:
             return refuse(HTTPStatus.BAD_GATEWAY, f"the download failed: {error}")
 
     def _has_bucket(self, name: str) -> bool:
-        from moto.s3.models import s3_backends
 
         with self._hardware.lock.reading():
             return name in s3_backends.bucket_accounts

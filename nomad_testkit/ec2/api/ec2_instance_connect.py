@@ -3,8 +3,6 @@
 On AWS sshd asks the metadata service for the key; here it is in authorized_keys, so that any image's sshd accepts it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import uuid

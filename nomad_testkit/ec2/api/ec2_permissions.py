@@ -1,7 +1,5 @@
 """The permissions that calls to EC2 and Auto Scaling need: resources, condition keys and dependent actions."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """What moto's EFS lacks: PutBackupPolicy. It is imported at the first request."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

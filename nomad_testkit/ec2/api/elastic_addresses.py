@@ -1,7 +1,5 @@
 """Elastic addresses of the cloud's own block, which lead to hosts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from moto.ec2.exceptions import EC2ClientError

@@ -1,7 +1,5 @@
 """What moto's ElastiCache lacks for Terraform: deletions that finish, a group's members, and parameter groups."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from moto.core.responses import ActionResult, EmptyResult

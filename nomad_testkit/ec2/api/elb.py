@@ -1,7 +1,5 @@
 """Put the requests of `ec2.balancers` in the place of moto's, for both versions of Elastic Load Balancing."""
 
-from __future__ import annotations
-
 import moto.elb.urls as dispatcher
 
 from nomad_testkit.ec2.balancers.classic_api import ClassicRequests

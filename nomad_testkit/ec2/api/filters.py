@@ -3,8 +3,6 @@
 A filter's name leads to a part of the description: `network-interface.mac-address` to `NetworkInterfaces.MacAddress`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime

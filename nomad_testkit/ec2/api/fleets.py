@@ -1,7 +1,5 @@
 """EC2 Fleets and Spot requests, by which Packer and others buy instances."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from types import SimpleNamespace
 from typing import Any

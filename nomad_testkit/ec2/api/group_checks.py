@@ -1,7 +1,5 @@
 """Refuse the groups that Auto Scaling refuses when they are created or updated."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the cloud's API controls: machines, images and addresses."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import threading

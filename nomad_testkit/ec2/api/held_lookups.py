@@ -3,8 +3,6 @@
 These are lookups of AMIs that the cloud does not have and, for a build, downloads that its sites do not have.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Mapping

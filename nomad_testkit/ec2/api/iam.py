@@ -1,7 +1,5 @@
 """What moto's IAM lacks: the policy simulator, permissions boundaries of users, AWS's policies on demand."""
 
-from __future__ import annotations
-
 import functools
 import json
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The permissions that calls to IAM need: resources, condition keys and dependent actions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

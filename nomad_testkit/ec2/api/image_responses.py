@@ -1,7 +1,5 @@
 """Requests to EC2 about AMIs that moto lacks, or answers differently from AWS."""
 
-from __future__ import annotations
-
 from moto.core.responses import ActionResult
 from moto.ec2.exceptions import EC2ClientError, InvalidParameterValue
 

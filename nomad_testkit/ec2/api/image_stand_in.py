@@ -4,8 +4,6 @@ The lookups of a run that find no real image are recorded, so that its process c
 Those of a command, such as a Packer build, wait for their answer. An answer is for that run or command alone.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """AMIs and snapshots of root volumes, which have disks: copied, registered, or imported from S3."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os
@@ -233,7 +231,7 @@ class CloudImages(Ec2Part):
         def run() -> None:
             try:
                 work()
-            except (TestkitError, OSError):
+            except TestkitError, OSError:
                 log.exception("%s has no disk", snapshot.id)
                 snapshot.status = "error"
             else:

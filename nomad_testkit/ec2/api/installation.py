@@ -4,8 +4,6 @@ moto has no official extension points, so `install` replaces its classes by name
 exactly.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import importlib

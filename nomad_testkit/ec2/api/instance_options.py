@@ -1,7 +1,5 @@
 """The options of an instance that moto forgets. They have no effect on hosts, but Terraform reads them back."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

@@ -4,8 +4,6 @@ See "Use an instance refresh to update instances in an Auto Scaling group" in th
 the API Reference.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 import time

@@ -1,7 +1,5 @@
 """What an instance type supports, according to moto's copy of DescribeInstanceTypes."""
 
-from __future__ import annotations
-
 from moto.ec2.models.instance_types import INSTANCE_TYPES
 
 

@@ -1,7 +1,5 @@
 """Find and load the service of moto that handles a request, without its ways out of the cloud's process."""
 
-from __future__ import annotations
-
 import importlib
 import logging
 import sys
@@ -69,7 +67,7 @@ def call_action(response: Any) -> Any:
     """
     try:
         return _call_action(response)
-    except (HTTPException, ServiceException, NotImplementedError, ApiError):
+    except HTTPException, ServiceException, NotImplementedError, ApiError:
         raise
     except ModuleNotFoundError as error:
         raise _needs_package(response.service_name, error) from error

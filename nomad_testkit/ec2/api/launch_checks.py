@@ -1,7 +1,5 @@
 """Refuse the launches that EC2 refuses, whichever request asks for them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Launch templates as AWS describes them."""
 
-from __future__ import annotations
-
 from moto.core.responses import ActionResult
 
 from nomad_testkit.ec2.api.parts import Ec2Requests

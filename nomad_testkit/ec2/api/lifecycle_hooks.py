@@ -3,8 +3,6 @@
 See "Amazon EC2 Auto Scaling lifecycle hooks" in its User Guide.
 """
 
-from __future__ import annotations
-
 import time
 import uuid
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The network interfaces of load balancers, which only those may change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,12 +1,12 @@
 """Let a cloud's process load moto in half the time and memory; nothing else can start before it has."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 
 import botocore.loaders
 import botocore.session
+lazy import moto.core.utils
+lazy import moto.utilities.utils
 
 
 def prepare_moto(region: str) -> None:
@@ -20,9 +20,6 @@ def prepare_moto(region: str) -> None:
     botocore.session.get_session = functools.cache(botocore.session.get_session)  # type: ignore[assignment]
     load_file = functools.cache(botocore.loaders.JSONFileLoader().load_file)
     botocore.loaders.JSONFileLoader.load_file = lambda _, path: load_file(path)  # type: ignore[assignment, method-assign]
-
-    import moto.core.utils
-    import moto.utilities.utils
 
     moto.core.utils.create_loader = functools.cache(moto.core.utils.create_loader)
     load_resource = moto.utilities.utils.load_resource

@@ -4,16 +4,13 @@ A module beside this one that has a subclass of one of them needs no other regis
 and makes one class of the parts of a kind, which takes the place of moto's.
 """
 
-from __future__ import annotations
-
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from moto.ec2.models import EC2Backend
 from moto.ec2.responses import EC2Response
 
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.api.hardware import Hardware
+lazy from nomad_testkit.ec2.api.hardware import Hardware
 
 
 class Ec2Requests(EC2Response):

@@ -1,7 +1,5 @@
 """Placement groups, which moto lacks. Instances name theirs, but all hosts run on one machine."""
 
-from __future__ import annotations
-
 import secrets
 from typing import Any
 

@@ -3,8 +3,6 @@
 https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_policies_evaluation-logic.html
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re
@@ -71,7 +69,7 @@ def evaluate_resource_policy(request: AccessRequest, callers: Sequence[str]) -> 
     """
     try:
         statements = _statements(request.policy or "{}")
-    except (ValueError, AttributeError):  # moto stores any text
+    except ValueError, AttributeError:  # moto stores any text
         return Decision.IMPLICIT_DENY
     decision = Decision.IMPLICIT_DENY
     for statement in statements:

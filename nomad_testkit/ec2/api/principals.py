@@ -1,7 +1,5 @@
 """The owners of access keys: the administrator, IAM users, and sessions of IAM roles."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

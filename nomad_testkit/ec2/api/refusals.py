@@ -1,7 +1,5 @@
 """Requests that AWS refuses and moto accepts, each with AWS's error and a source. The reference lists them."""
 
-from __future__ import annotations
-
 from enum import Enum, unique
 
 _CHARACTERS = (

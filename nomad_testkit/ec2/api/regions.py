@@ -1,7 +1,5 @@
 """DescribeRegions. Only the cloud's own region is enabled, so a tool that picks one at random gets that."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from moto.core.responses import ActionResult

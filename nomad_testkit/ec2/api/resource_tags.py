@@ -1,7 +1,5 @@
 """Find the tags of one resource directly: moto searches all tags of the account for each resource that it describes."""
 
-from __future__ import annotations
-
 from moto.ec2.utils import EC2_PREFIX_TO_RESOURCE, get_prefix
 
 from nomad_testkit.ec2.api.parts import Ec2Part

@@ -1,7 +1,5 @@
 """moto's instances, network interfaces and images, extended for real machines."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Mapping
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Requests to EC2 whose parameters moto ignores, or that it answers differently from AWS."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import logging

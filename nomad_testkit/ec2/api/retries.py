@@ -5,8 +5,6 @@ response begins before its sending goroutine has finished, as happens under load
 error such as InvalidPermission.Duplicate. SDKs give all attempts of one call the same invocation id.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from http import HTTPStatus

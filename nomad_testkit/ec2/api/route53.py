@@ -1,7 +1,5 @@
 """moto's Route 53, corrected, and the records that it has for the VPC's resolver."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Merge the parameters of RunInstances with a launch template as AWS does; in both they have the same names."""
 
-from __future__ import annotations
-
 import base64
 import copy
 import ipaddress

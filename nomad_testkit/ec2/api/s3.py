@@ -1,7 +1,5 @@
 """What Terraform needs and moto's S3 lacks, such as the tags that version 6 of the provider sends with CreateBucket."""
 
-from __future__ import annotations
-
 from typing import Any
 from xml.etree import ElementTree
 

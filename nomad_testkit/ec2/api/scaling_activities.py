@@ -1,7 +1,5 @@
 """Scaling activities: the launches and terminations of Auto Scaling groups, with causes in the words of AWS."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from dataclasses import dataclass, field

@@ -1,13 +1,12 @@
 """Scheduled actions of Auto Scaling groups, which change a group's size once or by a cron expression."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
 from moto.autoscaling.exceptions import AutoscalingClientError, ValidationError
 from moto.autoscaling.models import AutoScalingBackend, FakeScheduledAction, make_int
+lazy from cronsim import CronSim, CronSimError
 
 from nomad_testkit.ec2.api.hardware import Alarm
 from nomad_testkit.ec2.api.refusals import Refusal
@@ -20,8 +19,6 @@ def next_time(recurrence: str, after: datetime) -> datetime | None:
     >>> next_time("30 9 * * MON-FRI", datetime(2026, 7, 3, 9, 30, tzinfo=UTC)).isoformat()
     '2026-07-06T09:30:00+00:00'
     """
-    from cronsim import CronSim, CronSimError  # few clouds ever need it
-
     with errors_as(ValidationError, f"Given recurrence string:{recurrence} is invalid", CronSimError):
         time: datetime | None = next(CronSim(recurrence, after), None)
     return time

@@ -1,7 +1,5 @@
 """Rules of security groups with their descriptions, which moto keeps only for address blocks."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import moto.ec2.models.security_groups as models

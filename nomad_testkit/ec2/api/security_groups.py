@@ -1,7 +1,5 @@
 """Validate moto's security groups as AWS does, and convert them to the rules that the cloud enforces."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from ipaddress import ip_address, ip_network
 from typing import Any

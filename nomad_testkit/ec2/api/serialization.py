@@ -1,7 +1,5 @@
 """Serialize moto's responses with less CPU time: agents and waiting programs poll the instances all the time."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from typing import Any

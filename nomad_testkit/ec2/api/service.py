@@ -1,7 +1,5 @@
 """The cloud's AWS API: moto's EC2, Auto Scaling, IAM, STS and S3, with real machines as instances."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os
@@ -10,7 +8,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from moto.autoscaling.models import autoscaling_backends
+lazy from moto.core import DEFAULT_ACCOUNT_ID
+lazy from moto.core.utils import get_service_model
+lazy from moto.ec2.models import ec2_backends
+lazy from moto.iam.models import iam_backends
+lazy from moto.sts.models import sts_backends
 
 from nomad_testkit.ec2.api.hardware import Alarm, Hardware
 from nomad_testkit.ec2.machines.layers import LocalImage
@@ -21,15 +26,24 @@ from nomad_testkit.ec2.vpc.names import API_SERVICES, is_api_name
 from nomad_testkit.ec2.vpc.network import CloudAddresses
 from nomad_testkit.ec2.vpc.subnets import Subnets
 from nomad_testkit.errors import Ec2Error
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.access_key import AccessKey
-    from nomad_testkit.ec2.api.server import ApiServer
-    from nomad_testkit.ec2.balancers.registry import Balancers
-    from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
-    from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
-    from nomad_testkit.ec2.vpc.resolver import Record
-    from nomad_testkit.ec2.vpc.security_groups import SecurityGroups
+lazy from nomad_testkit.ec2.access_key import AccessKey
+lazy from nomad_testkit.ec2.api.authorization import Authorizer
+lazy from nomad_testkit.ec2.api.downloads import PublicDownloads
+lazy from nomad_testkit.ec2.api.installation import install
+lazy from nomad_testkit.ec2.api.principals import Principals
+lazy from nomad_testkit.ec2.api.route53 import records
+lazy from nomad_testkit.ec2.api.security_groups import security_groups
+lazy from nomad_testkit.ec2.api.server import ApiApplication, ApiServer
+lazy from nomad_testkit.ec2.api.sites import with_sites
+lazy from nomad_testkit.ec2.api.vpcs import subnets
+lazy from nomad_testkit.ec2.balancers.certificates import Certificates
+lazy from nomad_testkit.ec2.balancers.haproxy import Haproxy
+lazy from nomad_testkit.ec2.balancers.registry import Balancers
+lazy from nomad_testkit.ec2.imds.metadata import Metadata
+lazy from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
+lazy from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
+lazy from nomad_testkit.ec2.vpc.resolver import Record
+lazy from nomad_testkit.ec2.vpc.security_groups import SecurityGroups
 
 log = logging.getLogger(__name__)
 
@@ -83,14 +97,6 @@ class CloudApi:
         self._views: dict[str, tuple[int, InstanceView]] = {}
         """The last view of the instance at each address, with the lock's version at that time."""
         with _no_aws_environment():
-            from moto.core import DEFAULT_ACCOUNT_ID
-
-            from nomad_testkit.ec2.api.authorization import Authorizer
-            from nomad_testkit.ec2.api.installation import install
-            from nomad_testkit.ec2.api.principals import Principals
-            from nomad_testkit.ec2.api.server import ApiApplication
-            from nomad_testkit.ec2.imds.metadata import Metadata
-
             self._account = DEFAULT_ACCOUNT_ID
             self._undo.enter_context(install(self._hardware))
             self._warm_up()
@@ -107,12 +113,6 @@ class CloudApi:
 
     def _warm_up(self) -> None:
         """Create the region, and load what would delay the first requests."""
-        from moto.autoscaling.models import autoscaling_backends
-        from moto.core.utils import get_service_model
-        from moto.ec2.models import ec2_backends
-        from moto.iam.models import iam_backends
-        from moto.sts.models import sts_backends
-
         self._ec2: Any = ec2_backends[self._account][self._region]
         self._groups: Any = autoscaling_backends[self._account][self._region]
         self._iam: Any = iam_backends[self._account]["aws"]
@@ -123,10 +123,6 @@ class CloudApi:
     def balancers(self) -> Balancers:
         """Return the load balancers, whose code is loaded at the first call. The caller holds the lock."""
         if self._balancers is None:
-            from nomad_testkit.ec2.balancers.certificates import Certificates
-            from nomad_testkit.ec2.balancers.haproxy import Haproxy
-            from nomad_testkit.ec2.balancers.registry import Balancers
-
             folder = self._balancer_folder
             proxy = None if folder is None else partial(Haproxy, folder)
             self._balancers = Balancers(self._groups, Certificates(self._account, self._region, self._ca), proxy)
@@ -141,8 +137,6 @@ class CloudApi:
             self._balancers.apply()
 
     def _apply_network(self) -> None:
-        from nomad_testkit.ec2.api.security_groups import security_groups
-        from nomad_testkit.ec2.api.vpcs import subnets
 
         separated = subnets(self._ec2, egress=self._hardware.egress)
         if separated != self._separated:
@@ -179,10 +173,6 @@ class CloudApi:
         `sites` are folders that are served too, under these names. So is `registry`, under its own. With a
         `gate`, only the connections that it admits get public downloads.
         """
-        from nomad_testkit.ec2.api.downloads import PublicDownloads
-        from nomad_testkit.ec2.api.server import ApiServer
-        from nomad_testkit.ec2.api.sites import with_sites
-
         downloads = PublicDownloads(
             self._application, self._hardware, self.instance, lambda: self._separated.closed, gate
         )
@@ -368,7 +358,6 @@ class CloudApi:
         """Return the records of load balancers and Route 53 for a name, as `Resolver` expects them."""
         if self._balancers is None and "nomad_testkit.ec2.api.route53" not in sys.modules:
             return None
-        from nomad_testkit.ec2.api.route53 import records
 
         with self._lock.reading():
             return records(self._ec2, self._balancers.addresses(name) if self._balancers else [], name, client)

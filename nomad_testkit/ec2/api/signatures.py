@@ -3,8 +3,6 @@
 https://docs.aws.amazon.com/IAM/latest/UserGuide/reference_sigv.html
 """
 
-from __future__ import annotations
-
 import hmac
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta

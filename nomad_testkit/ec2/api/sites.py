@@ -1,7 +1,5 @@
 """Web sites that hosts find within the cloud: folders, served beside the API under the names of the real sites."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

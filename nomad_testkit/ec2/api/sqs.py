@@ -1,7 +1,5 @@
 """moto's SQS, with long polls that do not block the cloud's API, and queues that Terraform destroys at once."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -3,8 +3,6 @@
 It is imported at the first request, because most clouds never need it.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import threading

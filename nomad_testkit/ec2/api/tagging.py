@@ -1,7 +1,5 @@
 """Complete moto's Resource Groups Tagging API. As on AWS, it shows no auto scaling groups, roles or users."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What an instance's user data expects of its hardware, where a host can have only one of two forms."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import re

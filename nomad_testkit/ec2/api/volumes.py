@@ -1,7 +1,5 @@
 """Volumes and snapshots whose content is on hosts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from moto.ec2.exceptions import EC2ClientError, InvalidParameterValue

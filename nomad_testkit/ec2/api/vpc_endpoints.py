@@ -1,7 +1,5 @@
 """VPC endpoints. Hosts call the cloud's one API with or without them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from moto.core.base_backend import BaseBackend

@@ -1,7 +1,5 @@
 """VPCs, subnets, network ACLs and gateways that users create, with what moto lacks."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections import defaultdict
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Balance an Auto Scaling group over zones (Amazon EC2 Auto Scaling User Guide, "Distribute instances")."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any

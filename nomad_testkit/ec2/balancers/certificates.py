@@ -1,9 +1,8 @@
 """The certificates of listeners, from ACM or IAM."""
 
-from __future__ import annotations
-
 from moto.iam.models import iam_backends
 from moto.utilities.utils import get_partition
+lazy from moto.acm.models import AWS_ROOT_CA, acm_backends
 
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
 
@@ -26,7 +25,6 @@ class Certificates:
         return found and "\n".join([found.cert_body, found.cert_chain or "", found.private_key, ""])
 
     def _of_acm(self, arn: str) -> str | None:
-        from moto.acm.models import AWS_ROOT_CA, acm_backends
 
         found = acm_backends[self._account][self._region]._certificates.get(arn)
         if found is None:

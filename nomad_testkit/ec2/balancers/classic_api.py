@@ -1,7 +1,5 @@
 """moto's API of classic load balancers, corrected, with real interfaces and the results of real health checks."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Mapping
 from typing import Any

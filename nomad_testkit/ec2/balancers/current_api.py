@@ -1,7 +1,5 @@
 """moto's API of network and application load balancers, corrected, with the results of real health checks."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import secrets

@@ -1,7 +1,5 @@
 """Convert moto's load balancers to specs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from http import HTTPStatus

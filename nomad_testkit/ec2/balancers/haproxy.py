@@ -4,8 +4,6 @@ So security groups, network ACLs and public addresses apply to it as to a host. 
 and ends with the cloud.
 """
 
-from __future__ import annotations
-
 import csv
 import os
 import re

@@ -1,7 +1,5 @@
 """The configuration of HAProxy for a load balancer; it works with HAProxy 2.6 and later."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The network interfaces of a load balancer: one in each of its subnets, as on AWS."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

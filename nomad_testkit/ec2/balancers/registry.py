@@ -1,13 +1,11 @@
 """All load balancers of a cloud: keeps their targets and their HAProxies in line with the API's objects."""
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.ec2.api.hardware import Alarm
 from nomad_testkit.ec2.api_failures import log_failure
@@ -16,10 +14,8 @@ from nomad_testkit.ec2.balancers.spec import Balancer, Pool, Server
 from nomad_testkit.ec2.balancers.targets import Health, Target, Targets
 from nomad_testkit.ec2.vpc.security_groups import ALL, Rule, SecurityGroups
 from nomad_testkit.errors import TestkitError
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.balancers.certificates import Certificates
-    from nomad_testkit.ec2.balancers.haproxy import Haproxy
+lazy from nomad_testkit.ec2.balancers.certificates import Certificates
+lazy from nomad_testkit.ec2.balancers.haproxy import Haproxy
 
 _UNFILTERED = "unfiltered"
 """In place of the security groups of a network load balancer that has none."""

@@ -1,10 +1,8 @@
 """What the requests of both versions of the API share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from moto.autoscaling.models import autoscaling_backends
 from moto.core.responses import BaseResponse
@@ -13,9 +11,7 @@ from moto.ec2.models import ec2_backends
 from moto.elbv2.exceptions import ELBClientError
 
 from nomad_testkit.ec2.balancers.interfaces import Interfaces
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.balancers.registry import Balancers
+lazy from nomad_testkit.ec2.balancers.registry import Balancers
 
 HOSTED_ZONE = "Z35SXDOTRQ7X7K"
 """What alias records name beside a load balancer; the resolver needs only its DNS name."""

@@ -1,7 +1,5 @@
 """What a load balancer does, in terms that classic, network and application load balancers share."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from nomad_testkit.ec2.vpc.network import HostLink

@@ -1,14 +1,11 @@
 """The targets of a target group or a classic load balancer: their registration, their draining and their health."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.balancers.haproxy import CheckResult
-    from nomad_testkit.ec2.balancers.spec import HealthCheck
+lazy from nomad_testkit.ec2.balancers.haproxy import CheckResult
+lazy from nomad_testkit.ec2.balancers.spec import HealthCheck
 
 
 class Target(NamedTuple):

@@ -4,33 +4,27 @@ AWS signs with keys whose certificates it publishes. Each cloud has a key of its
 certificate is part of the PKCS #7 signatures.
 """
 
-from __future__ import annotations
-
 import base64
 from datetime import UTC, datetime, timedelta
 from functools import cache
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
-    from cryptography.x509 import Certificate
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives import hashes
+lazy from cryptography.hazmat.primitives.asymmetric import padding, rsa
+lazy from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
+lazy from cryptography.hazmat.primitives.serialization import Encoding
+lazy from cryptography.hazmat.primitives.serialization.pkcs7 import PKCS7Options, PKCS7SignatureBuilder
+lazy from cryptography.x509 import Certificate
 
 
 def signature(document: str) -> str:
     """Return the bare RSA signature of a document with SHA-256, in base64."""
-    from cryptography.hazmat.primitives import hashes
-    from cryptography.hazmat.primitives.asymmetric import padding
-
     key, _ = _signer()
     return _lines(key.sign(document.encode(), padding.PKCS1v15(), hashes.SHA256()))
 
 
 def pkcs7(document: str) -> str:
     """Return a PKCS #7 signature that contains the document, in base64 and without the lines around it."""
-    from cryptography.hazmat.primitives import hashes
-    from cryptography.hazmat.primitives.serialization import Encoding
-    from cryptography.hazmat.primitives.serialization.pkcs7 import PKCS7Options, PKCS7SignatureBuilder
-
     key, certificate = _signer()
     builder = PKCS7SignatureBuilder().set_data(document.encode()).add_signer(certificate, key, hashes.SHA256())
     return _lines(builder.sign(Encoding.DER, [PKCS7Options.Binary]))
@@ -38,9 +32,6 @@ def pkcs7(document: str) -> str:
 
 @cache
 def _signer() -> tuple[RSAPrivateKey, Certificate]:
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes
-    from cryptography.hazmat.primitives.asymmetric import rsa
 
     key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
     name = x509.Name([x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "nomad_testkit cloud")])

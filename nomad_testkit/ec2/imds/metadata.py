@@ -1,7 +1,5 @@
 """What instances find in their metadata, made of moto's objects: a tree of folders and leaves for each of them."""
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import timedelta

@@ -3,8 +3,6 @@
 Paths and answers follow the EC2 User Guide, "Instance metadata categories" and "Use the Instance Metadata Service".
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import logging

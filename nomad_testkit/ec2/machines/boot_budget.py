@@ -7,8 +7,6 @@ A slot is a lock on one byte of a folder that all clouds share, so it needs no f
 cloud ends. A folder takes only read locks (fcntl(2)): a slot belongs to the host that finds no other lock on its byte.
 """
 
-from __future__ import annotations
-
 import fcntl
 import logging
 import os

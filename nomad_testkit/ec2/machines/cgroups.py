@@ -4,8 +4,6 @@ systemd-nspawn with ``--keep-unit`` starts a host in its own cgroup, which the h
 hosts in one cgroup would share ``system.slice/consul.service``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import functools

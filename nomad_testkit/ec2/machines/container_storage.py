@@ -6,8 +6,6 @@ disk is mounted beside the overlay, and the runtimes' directories become links i
 be removed or moved, as scripts do that reset Docker or move it to a volume.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

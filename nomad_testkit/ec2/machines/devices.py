@@ -1,7 +1,5 @@
 """The device policy of hosts: they open the devices that every container has, and no others."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import struct

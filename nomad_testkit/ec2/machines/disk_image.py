@@ -1,7 +1,5 @@
 """Find and mount the root partition of a disk image."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -224,7 +224,7 @@ def lsblk(_: str, arguments: list[str]) -> int | None:
     """List the root volume and the others."""
     long = ["all", "bytes", "nodeps", "fs", "json", "list", "noheadings", "pairs", "paths", "raw", "output=", "ascii"]
     pairs, devices = getopt.gnu_getopt(arguments, "abdfiJlnpPro:e:I:x:", [*long, "exclude=", "include=", "sort="])
-    short = dict(zip(long[1:], "bdfJlnPpro"))  # noqa: B905 (not in Python 3.7)
+    short = dict(zip(long[1:], "bdfJlnPpro"))
     short["output"] = short.pop("output=")  # getopt reports an option without its "="
     given = {short.get(name[2:], name[1:]): value for name, value in pairs}
     usual = "NAME,FSTYPE,LABEL,UUID,MOUNTPOINT" if "f" in given else _COLUMNS

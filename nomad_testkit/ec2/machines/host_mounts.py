@@ -1,7 +1,5 @@
 """Show files and folders of the cloud on a running host."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat
@@ -53,7 +51,6 @@ def show_folder(init: int, source: Path, target: Path, links: tuple[Path, ...], 
 
     Its owners are ids of the host, so that it can move to another host.
     """
-
     root = Path(f"/proc/{init}").stat().st_uid
 
     def attach() -> None:

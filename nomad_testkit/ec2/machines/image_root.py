@@ -4,8 +4,6 @@ Images are not trusted: any file or folder in one can be a link to a path of thi
 the host would resolve it (openat2(2) with RESOLVE_IN_ROOT): ``/etc -> /root`` leads to the image's own ``/root``.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil
@@ -84,7 +82,7 @@ class ImageRoot:
                 kind = None
             flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
             file = os.open(path.name, flags, mode, dir_fd=folder)
-            with os.fdopen(file, "w", encoding="utf-8", errors="surrogateescape") as opened:
+            with os.fdopen(file, "w", errors="surrogateescape") as opened:
                 opened.write(text)
                 if kind is None:
                     os.fchown(opened.fileno(), self._owner, self._owner)

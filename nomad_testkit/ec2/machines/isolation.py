@@ -5,8 +5,6 @@ a host sees them through a mount that maps the owners into its range (mount_seta
 files, and their pages in memory. Only files that a host writes are owned by ids of its range.
 """
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import os

@@ -1,7 +1,5 @@
 """AMIs as layers: folders that overlayfs stacks below an instance's own disk, top layer first."""
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import re

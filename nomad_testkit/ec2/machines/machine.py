@@ -1,7 +1,5 @@
 """The machine of one instance: its power states, its console, and whether its sshd answers."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import socket

@@ -1,7 +1,5 @@
 """Whether this machine can boot an image's systemd in a container, which shares the machine's cgroups."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

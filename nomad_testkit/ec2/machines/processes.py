@@ -1,7 +1,5 @@
 """The processes and TCP connections of a container, as the cloud's /proc shows them."""
 
-from __future__ import annotations
-
 import ipaddress
 import sys
 from collections.abc import Iterable

@@ -5,8 +5,6 @@ before the user data ends. So the cloud drops a host's first packet, looks at wh
 when TCP tries again, a second later. If the cloud is late, a download waits; no job gets through.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable, Collection, Iterable, Sequence

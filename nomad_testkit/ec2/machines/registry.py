@@ -1,7 +1,5 @@
 """All machines of a cloud, controlled by its API."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -117,7 +115,7 @@ class Machines:
         def run() -> None:
             try:
                 work()
-            except (TestkitError, OSError):
+            except TestkitError, OSError:
                 log.exception("could not %s", what)
             except Exception as error:  # the executor would keep it to itself
                 log_crash(f"the attempt to {what}", error)

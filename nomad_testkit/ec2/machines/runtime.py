@@ -1,7 +1,5 @@
 """What differs between the kinds of host. `Machine` keeps what they share: power states, console and events."""
 
-from __future__ import annotations
-
 import contextlib
 import enum
 import os

@@ -9,8 +9,6 @@ Processors have the type's speed, or the machine's if that is higher: users' job
 from cpufreq in /sys, else from /proc/cpuinfo. A virtual machine on ARM has it in neither.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import logging
@@ -182,7 +180,7 @@ def _cpufreq(name: str) -> int:
     """Return a speed of the machine's driver in MHz, or 0."""
     try:
         return int((_CPUFREQ / name).read_text()) // 1000
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -1,14 +1,11 @@
 """The types by which a cloud's API, machines and metadata service exchange data."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.vpc.network import HostLink
+lazy from nomad_testkit.ec2.vpc.network import HostLink
 
 EXPLANATION = "embedded EC2: "
 """The beginning of each line on a console by which the cloud, not the host, explains something."""

@@ -3,8 +3,6 @@
 Builds for an old C library, such as conda-forge's, are also missing those for pidfds and memfds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

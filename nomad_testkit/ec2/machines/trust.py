@@ -1,7 +1,5 @@
 """Trust in the cloud's certificate: every program on a host has it, and no image made of a host."""
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.ec2.machines.image_root import ImageRoot

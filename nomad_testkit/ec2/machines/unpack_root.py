@@ -4,8 +4,6 @@ Images are not trusted. Archives are unpacked with their target as the root fold
 path in them leads out of it. Owners, modes, file capabilities, access control lists and hard links are kept.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Put `disk_tools` in the place of mkfs, mount and their like on a host that has volumes, and keep it out of images."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterable

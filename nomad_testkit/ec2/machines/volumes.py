@@ -5,8 +5,6 @@ So /dev/sdf, /dev/xvdf and the by-id link of a volume lead to the folder at /vol
 cannot be opened. `disk_tools` lets mkfs and mount work with both.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 The resolver leads these names to the API's address, and hosts trust the cloud's CA. So Docker needs no configuration.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

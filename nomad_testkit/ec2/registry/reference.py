@@ -1,7 +1,5 @@
 """The names of container images, read as Docker reads them."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

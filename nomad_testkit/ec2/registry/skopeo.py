@@ -1,7 +1,5 @@
 """Copy images into the cloud's registry with skopeo."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence

@@ -3,8 +3,6 @@
 The process is in the cloud's pid namespace and its files are in the cloud's /run, so both end with the cloud.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -4,8 +4,6 @@ The rules are in an nftables table that belongs to the process that made it (`fl
 removes the table when that process ends, however it ends, so no rule outlives a cloud.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

@@ -1,15 +1,12 @@
 """Throw-away certificate authorities, one for each cloud and one for each encrypted cluster."""
 
-from __future__ import annotations
-
 import functools
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from trustme import LeafCert
+lazy import trustme
+lazy from trustme import LeafCert
 
 _CERTIFICATES = 256  # kept at a time: a host may ask for any number of names
 _LONGEST_COMMON_NAME = 64
@@ -34,7 +31,6 @@ class CertificateAuthority:
     """
 
     def __init__(self, name: str) -> None:
-        import trustme
 
         self._ca = trustme.CA(path_length=0, organization_name=name)
         self.cert_pem = self._ca.cert_pem.bytes().decode()

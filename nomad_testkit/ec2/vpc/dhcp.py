@@ -1,7 +1,5 @@
 """DHCP for one link (RFC 2131), for hosts that configure their own network."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import socket

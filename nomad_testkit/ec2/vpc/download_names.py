@@ -1,7 +1,5 @@
 """Which requests for names of AWS are public downloads, and so may leave the machine. All others stay in the cloud."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ slirp4netns connects the cloud's network namespace to this machine in user space
 ordinary program. So this machine needs no forwarding, no address translation and no other rule.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

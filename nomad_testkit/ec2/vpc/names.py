@@ -1,7 +1,5 @@
 """DNS names of API endpoints and instances, in the format of AWS."""
 
-from __future__ import annotations
-
 import functools
 import json
 import re

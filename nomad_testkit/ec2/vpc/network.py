@@ -10,8 +10,6 @@ link, and a route and sysctls of that link, and all of them disappear with the c
 use the link (`vpc.callers`) disappear with a process of the cloud.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterable, Mapping, Sequence

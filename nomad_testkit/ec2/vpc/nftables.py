@@ -1,7 +1,5 @@
 """Parts of nftables rules."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

@@ -3,8 +3,6 @@
 A target responds to that address. The cloud marks such connections, and routes their responses back to the relay.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from pathlib import Path
 

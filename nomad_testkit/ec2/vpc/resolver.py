@@ -4,8 +4,6 @@ At boot, cloud-init looks up names that must not exist, to detect a resolver tha
 the boot short.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import threading

@@ -8,8 +8,6 @@ of its members, whatever its own rules say.
 As on AWS, metadata and DNS are never filtered. The AWS API is like an endpoint in the VPC: outbound rules apply.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ As on AWS (https://docs.aws.amazon.com/vpc/latest/userguide/vpc-network-acls.htm
 that enters or leaves its subnet, replies too. Traffic within a subnet, metadata and DNS are never filtered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The check: clients work during faults, and the checker judges what they saw."""
 
-from __future__ import annotations
-
 import logging
 import math
 import secrets

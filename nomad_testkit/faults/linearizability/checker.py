@@ -4,8 +4,6 @@ Porcupine (https://github.com/anishathalye/porcupine) searches for an order of a
 answer and respects their times. Its model is a register with compare-and-set for each key.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

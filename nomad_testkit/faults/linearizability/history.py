@@ -1,7 +1,5 @@
 """The history that is checked: what the clients of a key/value store did, and when."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import time

@@ -1,7 +1,5 @@
 """Clients that read and write a few keys at the same time, and record the outcomes."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Iterator, Sequence

@@ -5,8 +5,6 @@ its content only if the working tree has content there, and not a pointer or a c
 its remote, for the objects that it is missing.
 """
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The one way to call git."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field

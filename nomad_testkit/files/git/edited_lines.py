@@ -1,7 +1,5 @@
 """The lines that a reader of a repository sees in its diff."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

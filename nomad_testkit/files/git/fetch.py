@@ -1,7 +1,5 @@
 """Fetch a commit that a clone is missing, and leave the clone as it is."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

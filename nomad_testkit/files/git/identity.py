@@ -1,7 +1,5 @@
 """Name a repository in the same way in each of its clones and worktrees."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from urllib.parse import unquote, urlsplit

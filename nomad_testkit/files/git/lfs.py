@@ -1,7 +1,5 @@
 """Find the content of a pointer of Git LFS on this machine. Its own filter would ask the server, and write hooks."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """List the files that git tracks in a checkout, with those of its submodules."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

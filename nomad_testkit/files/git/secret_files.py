@@ -1,7 +1,5 @@
 """Recognize the files of a checkout that readers of its repository cannot read."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

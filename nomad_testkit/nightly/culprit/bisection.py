@@ -1,7 +1,5 @@
 """Search the changes between the AMIs with trials."""
 
-from __future__ import annotations
-
 from functools import cache
 
 from nomad_testkit.amis.mix.changes import Change

@@ -1,11 +1,8 @@
 """Say what a search has proven."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
-from typing import Generic, TypeVar
 
 from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.culprit.search import End, Found
@@ -14,13 +11,11 @@ from nomad_testkit.nightly.culprit.trials import Tried
 from nomad_testkit.report.closing import Culprit
 from nomad_testkit.words import counted
 
-T = TypeVar("T", bound=Hashable)
-
 _MOST_SUSPECTS = 20
 
 
 @dataclass(frozen=True)
-class Wording(Generic[T]):
+class Wording[T: Hashable]:
     """How to speak of two versions, and of the changes between them."""
 
     old_name: str
@@ -37,7 +32,7 @@ class Wording(Generic[T]):
     """The file and line in the repository."""
 
 
-def conclusion(
+def conclusion[T: Hashable](
     found: Found[T],
     wording: Wording[T],
     last: Tried,
@@ -80,13 +75,13 @@ def conclusion(
     )
 
 
-def _culprit(change: T, keys: frozenset[Key] | None, wording: Wording[T]) -> Culprit:
+def _culprit[T: Hashable](change: T, keys: frozenset[Key] | None, wording: Wording[T]) -> Culprit:
     file, line = wording.location(change) if wording.location else ("", 0)
     failures = tuple(sorted({id for id, _ in keys or ()}))
     return Culprit(wording.name(change), tuple(wording.lines(change)), failures, file, line)
 
 
-def _proof(sets: Sequence[Sequence[T]], wording: Wording[T]) -> str:
+def _proof[T: Hashable](sets: Sequence[Sequence[T]], wording: Wording[T]) -> str:
     if len(sets) > 1:
         subject, each, every = f"The culprits are {_sets(sets, wording, 'and')}", "each", "them"
     elif len(sets[0]) > 1:
@@ -99,7 +94,7 @@ def _proof(sets: Sequence[Sequence[T]], wording: Wording[T]) -> str:
     )
 
 
-def _why_open(found: Found[T], wording: Wording[T], last_why: str) -> str:
+def _why_open[T: Hashable](found: Found[T], wording: Wording[T], last_why: str) -> str:
     subject = "Another failure of the test remains, and the" if found.proven else "The" if found.sufficient else "the"
     if found.end is End.UNRESOLVED:
         return f"{subject} trial of {wording.new_name} without that is unresolved: {last_why}"
@@ -113,13 +108,13 @@ def _why_open(found: Found[T], wording: Wording[T], last_why: str) -> str:
     return f"{subject} time limit ended with {counted(len(found.suspects), 'suspect')}."
 
 
-def _sets(sets: Iterable[Sequence[T]], wording: Wording[T], conjunction: str = "or") -> str:
+def _sets[T: Hashable](sets: Iterable[Sequence[T]], wording: Wording[T], conjunction: str = "or") -> str:
     return f" {conjunction} ".join(" together with ".join(map(wording.shown, changes)) for changes in sets)
 
 
-def _joined(sets: Iterable[Sequence[T]]) -> list[T]:
+def _joined[T: Hashable](sets: Iterable[Sequence[T]]) -> list[T]:
     return [change for changes in sets for change in changes]
 
 
-def _names(wording: Wording[T], changes: Iterable[T]) -> tuple[str, ...]:
+def _names[T: Hashable](wording: Wording[T], changes: Iterable[T]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(wording.name(change) for change in changes))

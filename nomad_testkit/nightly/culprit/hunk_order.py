@@ -3,8 +3,6 @@
 A wrong guess costs trials: a mix that does not validate decides nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Divide the difference between two versions of a project into hunks, and write any mix of them."""
 
-from __future__ import annotations
-
 import glob
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The order of an investigation: the old version, the new one again, and only then the changes between them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The result of the search for a culprit, as text and as JSON."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """Find the culprit between any two stored AMIs, with a project's cluster and jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Search the hunks between two configurations with trials, and show the culprits with their commits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from functools import cache, cached_property

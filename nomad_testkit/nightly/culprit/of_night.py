@@ -1,11 +1,9 @@
 """Decide what a red night is compared with, and give its trials the night's options."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 
-from nomad_testkit.baseline.record import read_record
+from nomad_testkit.baseline.record_files import read_record
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.nightly.culprit.hunks import Hunks
 from nomad_testkit.nightly.culprit.inquiry import Inquiry

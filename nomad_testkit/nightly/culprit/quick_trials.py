@@ -1,7 +1,5 @@
 """Trials for the failures that need no test: reading a mix shows them, or its plan, or its apply without a cluster."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -13,7 +11,8 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import labels_of
 from nomad_testkit.baseline.comparison import compare_views
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, Record, read_record
+from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, Record
+from nomad_testkit.baseline.record_files import read_record
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.deployment.teardown import new_run
 from nomad_testkit.errors import DeployError, TerraformError, TestkitError, UsageError, headline

@@ -1,7 +1,5 @@
 """What has changed in the project's repository since the last good night."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import replace

@@ -5,18 +5,14 @@ change is needed. That is repeated with the changes before it until the needed o
 the changes, a beginning never separates two that fail only together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from itertools import accumulate
-from typing import Generic, TypeVar
 
-T = TypeVar("T", bound=Hashable)
 Shown = frozenset[Hashable] | None
 """The causes of the failure that a trial has shown, maybe none; None if it could not tell."""
-Trial = Callable[[frozenset[T]], Shown]
+type Trial[T: Hashable] = Callable[[frozenset[T]], Shown]
 
 
 class OutOfTimeError(Exception):
@@ -36,7 +32,7 @@ class End(Enum):
 
 
 @dataclass(frozen=True)
-class Found(Generic[T]):
+class Found[T: Hashable]:
     """The result of a search."""
 
     end: End
@@ -48,7 +44,9 @@ class Found(Generic[T]):
     """If the time has ended: the changes among which the next culprit is, the likely ones first."""
 
 
-def search(weights: Mapping[T, float], causes: frozenset[Hashable], added: Trial[T], removed: Trial[T]) -> Found[T]:
+def search[T: Hashable](
+    weights: Mapping[T, float], causes: frozenset[Hashable], added: Trial[T], removed: Trial[T]
+) -> Found[T]:
     """Search the keys of `weights`, in their order, for what causes a failure.
 
     `added` tries the good version with some changes, and `removed` the bad one without some. The caller has shown
@@ -57,7 +55,7 @@ def search(weights: Mapping[T, float], causes: frozenset[Hashable], added: Trial
     return _Search(weights, causes, added).run(removed)
 
 
-class _Search(Generic[T]):
+class _Search[T: Hashable]:
     def __init__(self, weights: Mapping[T, float], causes: frozenset[Hashable], added: Trial[T]) -> None:
         self._weights, self._causes, self._added = weights, causes, added
         self._tried: dict[frozenset[T], Shown] = {frozenset(): frozenset()}

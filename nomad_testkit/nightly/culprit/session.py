@@ -1,7 +1,5 @@
 """Run the session of pytest that a trial is, apart from the night's own files and within a time limit."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Iterator, Sequence

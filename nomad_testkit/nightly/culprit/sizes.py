@@ -1,7 +1,5 @@
 """The options that make a project's cluster as small as it can be."""
 
-from __future__ import annotations
-
 from nomad_testkit.examples.example import Example
 from nomad_testkit.settings import Settings
 

@@ -1,7 +1,5 @@
 """Choose the failed tests that a search runs again."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Run one failed test again on the old AMIs, the new ones or a mix, and tell whether it fails in the same way."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Collection, Mapping, Sequence

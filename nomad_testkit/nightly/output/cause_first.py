@@ -1,7 +1,5 @@
 """Begin a failure with its cause. An error has it last: after the check, the host, the unit and a chain of calls."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """What a night has not tested, and which of that its start had not tested either."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The changes of a night as a reviewer reads them. Differences share an entry only if they are about the same thing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Decide what a night ends with, for all of its examples."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Write night.json, the verdict for scripts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict

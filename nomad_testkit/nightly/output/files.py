@@ -1,7 +1,5 @@
 """Clear the files of the last verdict, and call the writer of each format."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Make one entry of one cause. Failures are joined by what they are about, and never by their words."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 

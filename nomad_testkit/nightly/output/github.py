@@ -1,7 +1,5 @@
 """Give GitHub Actions a verdict: annotations, the summary of the job, and its outputs."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 
@@ -57,5 +55,5 @@ def write_job_outputs(summary: Summary) -> None:
 
 def _append(variable: str, text: str) -> None:
     if place := os.environ.get(variable):
-        with Path(place).open("a", encoding="utf-8", errors="replace") as file:
+        with Path(place).open("a", errors="replace") as file:
             file.write(text)

@@ -1,7 +1,5 @@
 """Write report.html, and the page of each further example."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Make pytest's JUnit XML agree with a night's verdict."""
 
-from __future__ import annotations
-
 import re
 import xml.etree.ElementTree as ET
 from collections.abc import Sequence
@@ -32,7 +30,7 @@ def _completed(example: ExampleSummary) -> ET.Element:
     run = example.run
     try:
         suites = ET.parse(run.places.junit).getroot()  # noqa: S314 - this night's session wrote it
-    except (FileNotFoundError, ET.ParseError):
+    except FileNotFoundError, ET.ParseError:
         suites = ET.Element("testsuites")
     if example.steps or run.is_untouched:  # CI expects a suite
         _add_steps(suites, example.steps)

@@ -1,7 +1,5 @@
 """What a verdict has to tell, in every format: changes, and what was not judged."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The failures of one example as a reader needs them: each once, with its topic, its remedy and its culprit."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Where a change was seen."""
 
-from __future__ import annotations
-
 from enum import IntEnum, auto
 
 from nomad_testkit.baseline.difference import Difference

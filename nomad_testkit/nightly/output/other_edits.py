@@ -1,7 +1,5 @@
 """The files of a branch that no change and no failure accounts for, such as one that Terraform only uploads."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The AMIs of a green night, in the forms that the next stage of a pipeline reads."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """What one example has to tell besides its failures: acceptances, changes, warnings, and what was not tested."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a review says beyond a night."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What a night shows while it runs: a line for each step and each failure. All else goes to its log."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator, Sequence
@@ -136,7 +134,7 @@ class Screen:
             self._before_log.append(text)
         for file in tuple(self._logs):
             try:
-                with file.open("a", encoding="utf-8", errors="replace") as log:
+                with file.open("a", errors="replace") as log:
                     log.write(f"{redact(text)}\n")
             except OSError as error:
                 self._logs.remove(file)

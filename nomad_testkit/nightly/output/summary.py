@@ -1,7 +1,5 @@
 """The one value that all formats are written from: a night's verdicts and its failed steps."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -1,7 +1,5 @@
 """Make the tests of a base import its own packages, and not the branch's that `pip install -e` has installed."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

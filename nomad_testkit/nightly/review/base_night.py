@@ -3,8 +3,6 @@
 It has its own process, since pytest imports each project's conftest.py.
 """
 
-from __future__ import annotations
-
 import glob
 import json
 import os

@@ -1,7 +1,5 @@
 """The process that tests a review's base; `base_night` starts it."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import sys

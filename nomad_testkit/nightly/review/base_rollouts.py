@@ -1,7 +1,5 @@
 """How a review's base has fared in a rollout. The files are a cache: without one, the rollout is repeated."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """Show the steps and the long waits of the base's process on the review's screen."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

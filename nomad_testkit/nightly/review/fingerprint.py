@@ -1,7 +1,5 @@
 """A checksum of the inputs of each part of a project. Equal ones need no second build, and no second test."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re
@@ -109,9 +107,7 @@ def _of_the_caller(project: Project, request: Request) -> Iterator[tuple[str, st
     ignored = set(_NO_INPUTS)
     if project.has_template:  # whose base is then built, whichever AMI is given
         ignored |= {"ami", "amis"}
-    given = {
-        setting.name: os.environ[variable] for variable, setting in VARIABLES.items() if variable in os.environ
-    }
+    given = {setting.name: os.environ[variable] for variable, setting in VARIABLES.items() if variable in os.environ}
     for name, value in (*given.items(), *request.settings.items()):
         if value and name not in ignored:
             yield name, digest(str(value))

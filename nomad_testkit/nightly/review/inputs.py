@@ -1,7 +1,5 @@
 """Compare the inputs of a working tree with those of a commit."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Find the paths and environment variables that a text in any language mentions."""
 
-from __future__ import annotations
-
 import re
 
 _REWRITES = (

@@ -1,7 +1,5 @@
 """Find the commit that a review starts from."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Tell a mistyped command from a fault of the branch. Only the former leaves the last verdict in place."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A review starts from its merge base, and keeps only what the next review can reuse."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
@@ -9,7 +7,8 @@ from pathlib import Path
 
 from nomad_testkit.amis.keep import last_good
 from nomad_testkit.baseline.host_news import LEFT
-from nomad_testkit.baseline.record import Record, write_record
+from nomad_testkit.baseline.record import Record
+from nomad_testkit.baseline.record_files import write_record
 from nomad_testkit.errors import TestkitError, UsageError, errors_as
 from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.mode import Mode

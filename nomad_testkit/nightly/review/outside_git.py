@@ -1,7 +1,5 @@
 """The one list of a project's inputs that git does not have: for the watch, the fingerprint and `not compared`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Follow the paths that files mention. A mention makes a file count; a missing one is no reason to skip it."""
 
-from __future__ import annotations
-
 import glob
 import os
 import re

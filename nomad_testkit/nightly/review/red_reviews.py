@@ -3,8 +3,6 @@
 These files are a cache: without one, the review runs.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace

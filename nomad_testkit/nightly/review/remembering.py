@@ -1,7 +1,5 @@
 """Describe what a night has built and seen, so that a review of a later change can start from it."""
 
-from __future__ import annotations
-
 from nomad_testkit.bundled_suites import ROLLOUT
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.review.fingerprint import Fingerprint

@@ -3,8 +3,6 @@
 Nothing of that has shipped, so such a branch is compared with the last good night, as the next night will be.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Decide what a changed file calls for: everything, unless it is known to affect less."""
 
-from __future__ import annotations
-
 import fnmatch
 import os
 import re

@@ -1,7 +1,5 @@
 """Give a suite the base's result, if its inputs are identical to the base's."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

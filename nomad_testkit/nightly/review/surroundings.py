@@ -1,7 +1,5 @@
 """Give the temporary checkout of a base the neighbours of the user's, so that paths such as ../modules work."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Collection
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The files, settings and acceptances of a project: in its working tree, and in a commit."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,11 +1,10 @@
 """Choose the record that tonight is compared with: the repository's, the store's, or one that is made now."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 
-from nomad_testkit.baseline.record import Record, read_record, recorded_name, write_record
+from nomad_testkit.baseline.record import Record, recorded_name
+from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output.screen import Screen
 from nomad_testkit.nightly.preflight import Plan

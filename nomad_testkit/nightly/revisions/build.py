@@ -1,13 +1,12 @@
 """The step `build`: make the candidate, from the project's AMIs and a copy of its configuration."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from nomad_testkit.amis.keep import NightlyAmi
-from nomad_testkit.baseline.record import CONFIGURATION, read_record
+from nomad_testkit.baseline.record import CONFIGURATION
+from nomad_testkit.baseline.record_files import read_record
 from nomad_testkit.baseline.views.resources import VERSIONS
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output.screen import Screen

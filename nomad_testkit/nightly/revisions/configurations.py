@@ -3,8 +3,6 @@
 Without AMIs, a file points to the last good one. With AMIs, each copy has the name of its night's AMIs.
 """
 
-from __future__ import annotations
-
 import glob
 import json
 import re
@@ -13,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.errors import TestkitError, errors_as
 from nomad_testkit.files.formats import numbered, read_stored
@@ -27,8 +25,6 @@ from nomad_testkit.provision.terraform.config.interface import published_modules
 from nomad_testkit.provision.terraform.config.module_tree import source_files
 from nomad_testkit.provision.terraform.stored import NOTE, Inputs, project_top
 from nomad_testkit.settings import Settings
-
-T = TypeVar("T")
 
 _FACTS = "last-good.json"
 _UNTRACKED = ".untracked.json"
@@ -160,7 +156,7 @@ class Configurations:
         found = self._read(file, lambda facts: Withheld(dict(facts["files"]), dict(facts.get("encrypted", {}))))
         return found or Withheld()  # a copy of release 0.6 has links instead
 
-    def _read(self, file: Path, parse: Callable[[dict[str, Any]], T]) -> T | None:
+    def _read[T](self, file: Path, parse: Callable[[dict[str, Any]], T]) -> T | None:
         return read_stored(file, parse, remedy=f"remove {self.folder} to start anew")
 
     def mark_good(self, stored: Path) -> None:

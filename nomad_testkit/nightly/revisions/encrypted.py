@@ -3,8 +3,6 @@
 A copy notes git's object instead of such a file. A later night decrypts that with the filter of its own checkout.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections import defaultdict
 from collections.abc import Iterable

@@ -4,15 +4,14 @@ A night's records and its configuration are stored first, under names that nothi
 all of it: the tag on its last AMI or, without AMIs, the pointer to its configuration.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmi, last_good
-from nomad_testkit.baseline.record import THE_AMI, Record, read_record, write_record
+from nomad_testkit.baseline.record import THE_AMI, Record
+from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
 from nomad_testkit.nightly.night import ExampleRun, Night

@@ -1,14 +1,12 @@
 """The start of a night: what the user has named, or else the last good night, from the store or from git."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Literal
 
 from nomad_testkit.amis.keep import NightlyAmi, last_good
-from nomad_testkit.baseline.record import read_file, read_record
+from nomad_testkit.baseline.record_files import read_file, read_record
 from nomad_testkit.errors import TestkitError, headline
 from nomad_testkit.files.git import git, repository_of
 from nomad_testkit.files.git.command import answer

@@ -1,13 +1,11 @@
 """Bring what the nights of releases 0.6 and 0.7 have stored into today's form, before a night reads it."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from nomad_testkit.baseline.record import read_file
+from nomad_testkit.baseline.record_files import read_file
 from nomad_testkit.errors import TestkitError, headline, os_errors_as
 from nomad_testkit.nightly.revisions.store import Records, Store
 from nomad_testkit.redaction import redact

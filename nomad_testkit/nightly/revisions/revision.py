@@ -1,7 +1,5 @@
 """One state of a project. A night has two for each example: the candidate that it tests, and its start."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

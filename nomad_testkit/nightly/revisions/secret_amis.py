@@ -1,7 +1,5 @@
 """A night deletes its AMIs that have a baked secret, and the next one starts from their records alone."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from nomad_testkit.amis.withholding import baked_secret, inspect_earlier_images, night_of, withhold

@@ -1,14 +1,13 @@
 """All that the nights of one name keep: AMIs and their tags, configurations, records, and versions for reviews."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmi, NightlyAmis
-from nomad_testkit.baseline.record import Record, read_file, read_record, write_record
+from nomad_testkit.baseline.record import Record
+from nomad_testkit.baseline.record_files import read_file, read_record, write_record
 from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.errors import TestkitError, os_errors_as
 from nomad_testkit.events import Progress

@@ -1,11 +1,10 @@
 """What a night remembers of its suites: their results, the jobs' pages and ports, the timers, and the warnings."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 
+from nomad_testkit.baseline.migration import stored_record
 from nomad_testkit.baseline.record import FINDINGS, JOBS, REACH, SUITES, TIMERS, Group, Record, Value
 from nomad_testkit.baseline.sources.findings import facts_of
 from nomad_testkit.baseline.wording import safe_key
@@ -55,7 +54,7 @@ def row_in(text: str, name: str) -> tuple[str, str]:
     """Read one of the rows in the result of `as_text`; both parts are empty without it."""
     try:
         facts, commit = json.loads(text)["rows"][name]
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return "", ""
     return json.dumps(facts), str(commit)
 
@@ -64,7 +63,7 @@ def inputs_in(text: str) -> Inputs | None:
     """Read the inputs in the result of `as_text`."""
     try:
         return Inputs(**json.loads(text)["inputs"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 
@@ -72,6 +71,6 @@ def from_text(text: str) -> Record | None:
     """Read the result of `as_text`. None if it is damaged or too new; the suites then run on the old AMI again."""
     try:
         facts = json.loads(text)
-        return suites_in(Record.from_description(facts)) if facts[FORMAT] == 1 else None
-    except (KeyError, TypeError, ValueError, AttributeError):
+        return suites_in(stored_record(facts)) if facts[FORMAT] == 1 else None
+    except KeyError, TypeError, ValueError, AttributeError:
         return None

@@ -4,8 +4,6 @@ Other repositories may have a directory of that name, so their commit has to pro
 only a template has noted none, and is known by the verdict that it has left in the directory.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Sequence
@@ -13,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from nomad_testkit.amis.keep import NightlyAmi, last_good
-from nomad_testkit.baseline.record import read_file
+from nomad_testkit.baseline.record_files import read_file
 from nomad_testkit.errors import TestkitError, os_errors_as
 from nomad_testkit.events import Progress
 from nomad_testkit.files.formats import UNREADABLE, read_facts

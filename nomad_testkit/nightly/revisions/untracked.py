@@ -3,8 +3,6 @@
 A copy lists them instead. A later night borrows them from its own checkout, and reports those that have changed.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterable, Iterator, Mapping

@@ -3,13 +3,12 @@
 They are only a cache: one that cannot be read, or whose AMIs are gone, is tested again.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+from nomad_testkit.baseline.migration import stored_record
 from nomad_testkit.baseline.record import Record
 from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.errors import TestkitError
@@ -95,7 +94,7 @@ def _read(file: Path) -> Version | None:
         facts = read_facts(file)
         examples = {
             name: Findings(
-                Record.from_description(one["record"]),
+                stored_record(one["record"]),
                 one["inputs"] and Inputs(**one["inputs"]),
                 dict(one["failures"]),
                 [from_json(TestRecord, test) for test in one.get("tests", ())],

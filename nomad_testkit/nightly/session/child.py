@@ -1,7 +1,5 @@
 """Run a further process of a night, follow what it writes, and let it clean up however the night ends."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The one launcher of pytest, for the suites of a night and for the trials of its search."""
 
-from __future__ import annotations
-
 import io
 import os
 import pickle

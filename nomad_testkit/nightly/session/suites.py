@@ -1,7 +1,5 @@
 """The step `suites`: run the bundled suites in one session of pytest."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from pathlib import Path

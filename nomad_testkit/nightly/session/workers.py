@@ -1,7 +1,5 @@
 """Decide which suites get a worker of pytest-xdist, each with its own embedded EC2 and its own cluster."""
 
-from __future__ import annotations
-
 import os
 
 from nomad_testkit.bundled_suites import AMI, ROLLOUT, SUITES

@@ -1,7 +1,5 @@
 """Read the YAML files of a CI system."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
@@ -44,6 +42,6 @@ def read_document(file: Path) -> dict[Any, Any] | None:
     """Return a file's mapping, after GitLab's header if it has one; None if the file has none, or cannot be read."""
     try:
         documents = _documents(text_of(file))
-    except (OSError, ValueError, RecursionError, yaml.YAMLError):
+    except OSError, ValueError, RecursionError, yaml.YAMLError:
         return None
     return documents[-1] if isinstance(documents[-1], dict) and file.is_file() else None

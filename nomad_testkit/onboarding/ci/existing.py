@@ -1,7 +1,5 @@
 """Find the workflows that a repository has, and those among them that run a project's commands."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

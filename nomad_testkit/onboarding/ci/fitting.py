@@ -1,7 +1,5 @@
 """Fit a bundled workflow to a repository. This edits the text, so that the workflow keeps its comments."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Read a repository's pipeline as GitLab merges it, as far as its files are in the repository."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

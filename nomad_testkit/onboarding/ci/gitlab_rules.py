@@ -1,7 +1,5 @@
 """Decide whether GitLab's `workflow:rules` let a pipeline start. An answer of None means that it depends."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -70,7 +68,7 @@ def is_true(condition: str, variables: Mapping[str, Value]) -> bool | None:
     parser = _Condition(_TOKEN.findall(condition), variables)
     try:
         result = parser.alternatives()
-    except (ValueError, IndexError, RecursionError, re.error):
+    except ValueError, IndexError, RecursionError, re.error:
         return None
     return None if parser.tokens else result
 

@@ -1,7 +1,5 @@
 """Where a project is in its git repository, and what a CI job has to check out for it."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

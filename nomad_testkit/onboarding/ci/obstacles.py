@@ -1,7 +1,5 @@
 """List what keeps a project's workflows from running, as they are on disk now."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -1,17 +1,12 @@
 """Guess which files of its repository a project reads, before it has settings. In doubt, a file counts."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.onboarding.repository.files import LARGEST, folders, text_of
-
-if TYPE_CHECKING:
-    from nomad_testkit.nightly.review.reach import Reach
+lazy from nomad_testkit.nightly.review.reach import Reach
 
 _DESCRIPTION = re.compile(r"\.(tf|tofu|tfvars|hcl|nomad|pkr|pkrvars)(\.json)?$")
 """Files in which any string may be a path."""
@@ -46,7 +41,6 @@ class ProjectFiles:
 
     @cached_property
     def _reach(self) -> Reach:
-        from nomad_testkit.nightly.review.reach import Reach
 
         reach = Reach(self._top)
         for file, text in self._texts.items():

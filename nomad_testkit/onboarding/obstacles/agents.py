@@ -1,7 +1,5 @@
 """Whether anything can install Nomad on hosts that boot a plain system."""
 
-from __future__ import annotations
-
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
 from nomad_testkit.onboarding.repository.sources import find_sources

@@ -1,7 +1,5 @@
 """Whether each AMI of nomad_builds has a place in the configuration."""
 
-from __future__ import annotations
-
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import match_ami_set
 from nomad_testkit.examples.settings import chosen_example

@@ -1,7 +1,5 @@
 """What keeps a Terraform configuration from being deployed."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Whether a project's jobs fit the cluster that it has declared."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

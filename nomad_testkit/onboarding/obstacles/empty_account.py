@@ -1,7 +1,5 @@
 """What the preparation of a build asks of an embedded EC2, answered without starting one."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, cast
 

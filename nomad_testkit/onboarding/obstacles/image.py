@@ -1,7 +1,5 @@
 """What the commands of a template tell: whether they need the internet, and what the `ami` suite will find."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Whether the AMI fixes a number of servers, which no run's copy of the configuration can change."""
 
-from __future__ import annotations
-
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
 from nomad_testkit.onboarding.repository.host_files import files_of_configuration, files_of_templates
 from nomad_testkit.provision.terraform.config.server_counts import server_counts

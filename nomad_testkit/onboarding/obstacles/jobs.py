@@ -1,7 +1,5 @@
 """What a project's jobs need, and without which a night skips them or cannot submit them."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Check everything that a night needs, under a repository's settings."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

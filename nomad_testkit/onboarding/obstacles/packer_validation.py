@@ -1,7 +1,5 @@
 """Run `packer validate` with a Packer of this machine, without credentials and without reaching any service."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from contextlib import chdir, suppress

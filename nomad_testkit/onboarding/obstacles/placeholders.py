@@ -1,7 +1,5 @@
 """The placeholders of earlier remedies that were pasted, but not filled in."""
 
-from __future__ import annotations
-
 import os
 
 from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Review

@@ -1,7 +1,5 @@
 """The obstacles and notes of one repository, and how they are shown."""
 
-from __future__ import annotations
-
 import logging
 import os
 import shlex

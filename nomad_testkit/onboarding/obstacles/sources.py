@@ -1,7 +1,5 @@
 """Whether the embedded EC2 can get and boot each image that a night starts from."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from nomad_testkit.amis.sources import imported_for, is_known, needs_download

@@ -1,7 +1,5 @@
 """What keeps a Packer template from being built."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Make obstacles of Terraform's errors: each once, with all its places."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

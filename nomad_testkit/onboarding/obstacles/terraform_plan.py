@@ -1,7 +1,5 @@
 """Demonstrate with a plan against the embedded EC2 that a configuration has no obstacle."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Run `validate` with a Terraform or OpenTofu of this machine, and list its errors."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The remedies for variables without a value, in Terraform and in Packer."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Find the Terraform workspaces that a configuration is written for, and choose a small one."""
 
-from __future__ import annotations
-
 import glob
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The builds that a night runs, and the architecture of its hosts."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Find a repository's clusters, and rank them for a nightly test."""
 
-from __future__ import annotations
-
 import math
 import re
 from contextlib import suppress
@@ -93,7 +91,7 @@ def count_hosts(folder: Path, *var_files: Path) -> float:
         instances = Scope(Module.read(folder), Inputs(example.variables, {})).walk()
         counted = sum(_hosts(one) for one in instances if one.block.kind == "resource")
         return counted or example.sizes.nomad_servers + example.sizes.nomad_clients or math.inf
-    except (TestkitError, OSError, UnknownError, TypeError, ValueError):
+    except TestkitError, OSError, UnknownError, TypeError, ValueError:
         return math.inf
 
 

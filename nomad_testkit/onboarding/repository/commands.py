@@ -1,7 +1,5 @@
 """The commands and scripts that a Packer build runs."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator

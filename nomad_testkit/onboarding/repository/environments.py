@@ -1,7 +1,5 @@
 """Tell a small environment from production by its name."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from enum import IntEnum

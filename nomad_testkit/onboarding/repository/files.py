@@ -1,7 +1,5 @@
 """Walk a repository's own files."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

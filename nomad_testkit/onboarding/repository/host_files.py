@@ -1,7 +1,5 @@
 """The files that may configure a host: those of the configuration, and those that the templates put into the AMI."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Find a repository's job files."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence

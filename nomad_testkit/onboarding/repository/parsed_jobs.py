@@ -1,7 +1,5 @@
 """Let Nomad's own parser read a repository's jobs, without a cluster."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

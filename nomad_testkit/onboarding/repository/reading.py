@@ -1,7 +1,5 @@
 """What the files of a Packer template tell about its builds: their names, source images, paths and steps."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter
@@ -24,6 +22,7 @@ from nomad_testkit.downloads.source_images.lookup import Lookup
 from nomad_testkit.downloads.source_images.proposal import Clues, propose
 from nomad_testkit.ec2.machines import old_systemd
 from nomad_testkit.hcl.blocks import UNKNOWN, Block
+lazy from nomad_testkit.ec2.api.instance_types import architectures
 
 _DATA = re.compile(r"\$\{ *data\.(amazon-ami|amazon-parameterstore)\.([\w-]+)\.\w+ *\}")
 
@@ -203,8 +202,6 @@ def this_architecture() -> str:
 
 def architecture_of_type(instance_type: str) -> str:
     """Return the architecture of an instance type; empty for an unknown one."""
-    from nomad_testkit.ec2.api.instance_types import architectures  # moto takes seconds to load
-
     with suppress(KeyError):
         return next((name for name in ON_EC2.values() if name in architectures(instance_type)), "")
     return ""

@@ -1,7 +1,5 @@
 """Tell builds that are roles, of which a night needs all, from distributions and architectures, which are choices."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

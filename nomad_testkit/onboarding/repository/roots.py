@@ -1,7 +1,5 @@
 """A root module of a repository, with the var files and lower roots that a night would give it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from contextlib import suppress

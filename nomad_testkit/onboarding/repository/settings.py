@@ -1,7 +1,5 @@
 """The settings that `init` writes for what it finds in a repository."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Find the images that a night starts from, and what the repository reveals about each."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence

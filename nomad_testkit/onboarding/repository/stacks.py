@@ -1,7 +1,5 @@
 """Find the root modules of a repository whose states a configuration reads."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator

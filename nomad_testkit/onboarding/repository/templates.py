@@ -1,7 +1,5 @@
 """Find a repository's Packer templates, and rank them and their builds for a nightly test."""
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -115,5 +113,5 @@ def _builds_amis(text: str) -> bool:
         return any(one["type"].startswith("amazon-") for one in json.loads(text)["builders"])
     except ValueError:  # a damaged template must not give way to the bundled one unnoticed
         return bool(re.search(r'"builders"\s*:', text) and re.search(r'"type"\s*:\s*"amazon-', text))
-    except (KeyError, TypeError, AttributeError, RecursionError):  # any other JSON
+    except KeyError, TypeError, AttributeError, RecursionError:  # any other JSON
         return False

@@ -1,7 +1,5 @@
 """Find the files of variables that Terraform or Packer does not read by itself, by their keys."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Collection, Sequence

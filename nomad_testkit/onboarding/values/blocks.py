@@ -1,7 +1,5 @@
 """CIDR blocks that fit each other, and those that a configuration has already."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Network

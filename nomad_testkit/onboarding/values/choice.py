@@ -1,7 +1,5 @@
 """Choose a value for each required variable, by what it flows into, its type and its validations."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The lines of a var file for missing variables."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """What a value means, by the argument that it reaches or else by what it is called."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Sequence
 from enum import Enum, auto

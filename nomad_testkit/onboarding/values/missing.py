@@ -1,7 +1,5 @@
 """The required variables of a configuration or template that have no value, each with a choice."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The shape of a variable's value, from its type or else from how it is used."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Test a value against the `validation` blocks of its variable, and find values that they suggest."""
 
-from __future__ import annotations
-
 import importlib
 import ipaddress
 import math

@@ -1,7 +1,5 @@
 """The objects that a used cluster has, and the check that every server still has them."""
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence

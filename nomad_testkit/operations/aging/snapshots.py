@@ -8,8 +8,6 @@ A restore at the same index is not enough: a joining server first replays the lo
 it then fails to load the snapshot.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import io

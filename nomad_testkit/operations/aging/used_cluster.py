@@ -1,7 +1,5 @@
 """Age a cluster before its servers are replaced or upgraded, and judge afterwards what they have kept."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterator, Mapping

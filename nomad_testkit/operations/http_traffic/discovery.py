@@ -1,7 +1,5 @@
 """What traffic knows of a service: the instances that discovery lists, and the allocations that nobody drained."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Steady requests to a service during operations and faults."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time

@@ -1,7 +1,5 @@
 """Which allocations may get the requests to a service: if the test's jobs register its name, only theirs."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from nomad_testkit.agents.clients.session import in_path

@@ -1,7 +1,5 @@
 """Judge the requests of traffic: which were lost, in which step, and for how long nothing succeeded."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Where the requests of traffic are sent from, so that security groups admit them and no single host is needed."""
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """A sample service to send traffic to, for clusters that run none of their own."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from nomad_testkit.checks import AllocationsRunning, ServiceHealthy

@@ -1,7 +1,5 @@
 """Send one HTTP request, without a retry: from this machine, or from a host of the cluster."""
 
-from __future__ import annotations
-
 import errno
 import shlex
 import socket

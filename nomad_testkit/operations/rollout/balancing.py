@@ -1,7 +1,5 @@
 """Hand a load balancer's requests over from old hosts to their successors."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The jobs that have stopped a rollout, attached to its error."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 Key = tuple[str, str]

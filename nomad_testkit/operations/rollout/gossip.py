@@ -5,8 +5,6 @@ vain. On AWS each attempt takes 10 s, all of a heartbeat's grace, so the next se
 embedded EC2 rejects the attempt, and the client turns to another server within 3 s. There it may know two such servers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

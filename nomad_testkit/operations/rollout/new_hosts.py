@@ -1,7 +1,5 @@
 """Wait until the hosts that a group has launched are healthy; fail at once if they can no longer become so."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """One step of a rollout: a group launches new hosts, and then terminates as many old ones."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

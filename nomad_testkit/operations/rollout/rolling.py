@@ -4,8 +4,6 @@ Each group gets a copy of its launch template or launch configuration. The origi
 groups may launch its latest version; the copy has the run's tags, so the teardown deletes it.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager

@@ -4,8 +4,6 @@ A group launches into its emptiest zone, and into any if all are level. Whicheve
 in three zones can end with two in one.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

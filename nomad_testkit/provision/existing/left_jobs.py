@@ -3,19 +3,15 @@
 A test purges its jobs at its end. If its process was killed, the next command names them.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.owner import OWNER, Owner
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 
 def left_jobs(cluster: Cluster) -> list[str]:

@@ -1,7 +1,5 @@
 """The machines of an existing cluster, found through the variables that `nomad` and `consul` read."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress

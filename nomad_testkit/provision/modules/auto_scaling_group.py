@@ -1,7 +1,5 @@
 """An auto scaling group with everything that its instances need, as plan steps; both cluster modules consist of one."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator, Mapping, Sequence

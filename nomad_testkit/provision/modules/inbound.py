@@ -1,7 +1,5 @@
 """Keep the internet out of an example.toml's security groups in an account."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any

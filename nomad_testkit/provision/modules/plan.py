@@ -1,7 +1,5 @@
 """The plan of a deployment: which resources to create, in which order. Pure data, made without an API call."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The machines of an example.toml: the bundled modules create them with boto3."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from nomad_testkit.cluster.secrets import RunSecrets

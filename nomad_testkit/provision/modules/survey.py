@@ -1,7 +1,5 @@
 """Check, before anything is created, that the target has what an example names."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from itertools import groupby

@@ -1,7 +1,5 @@
 """List the AMI ids and lookups that a configuration has, as far as they are known before a plan."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ provider, and adds its `h1:`. A user keeps that in the lock file; a copy is thro
 Otherwise each run would download the provider again, and fail to overwrite it while another run uses it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Collection
 from pathlib import Path

@@ -4,8 +4,6 @@ The testkit finds a cluster's hosts by the run's tags. A user's configuration do
 state are tagged once they exist.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re
@@ -479,7 +477,7 @@ def _replace_network(workspace: Workspace, values: Values, context: Context) -> 
     quoted = re.compile(f'(?<=")({"|".join(map(re.escape, ids))})(?=")')
     for folder in {module.folder.resolve() for module in values.root.walk()}:
         for file in source_files(folder) if workspace.contains(folder) else ():
-            text, count = quoted.subn(lambda match: ids[match[1]], file.read_text(encoding="utf-8", errors="replace"))
+            text, count = quoted.subn(lambda match: ids[match[1]], file.read_text(errors="replace"))
             if count:
                 replace_private(file, text)
     pairs = ", ".join(f"{new} for {old}" for old, new in ids.items())

@@ -1,7 +1,5 @@
 """The environment of Terraform and OpenTofu: the user's, without variables that change a run or its output."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

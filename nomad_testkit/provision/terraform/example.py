@@ -1,7 +1,5 @@
 """Examples for Terraform or OpenTofu: a folder with ``*.tf``."""
 
-from __future__ import annotations
-
 import contextlib
 import dataclasses
 import os
@@ -25,6 +23,7 @@ from nomad_testkit.provision.terraform.tool import find_tool
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.redaction import remember
 from nomad_testkit.settings import Settings
+lazy from nomad_testkit.provision.terraform.variables import inputs
 
 _OWN: Mapping[str, Declared] = {
     "ssh_user": Declared("ssh_user", "string", "admin"),
@@ -178,8 +177,6 @@ class TerraformExample(Example):
 
     def size_variables(self, role: str) -> tuple[str | None, ...]:
         """Return the variables for the sizes of a role's groups, or None."""
-        from nomad_testkit.provision.terraform.variables import inputs
-
         name = self._size_variable(role)
         return (name,) if name else inputs.size_variables(self.configuration, role, self.other_hosts) or (None,)
 

@@ -1,7 +1,5 @@
 """Keep what a plan drops from the state, as for a `removed` block, so that the teardown can still destroy it."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Collection, Mapping

@@ -4,8 +4,6 @@ The copy keeps only what computes values: variables, locals, modules and the job
 source and provider is removed, and a reference to it becomes a value that the plan does not know. Nothing is applied.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping

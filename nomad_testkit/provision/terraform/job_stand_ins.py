@@ -5,8 +5,6 @@ jobspec and the path of its template, and its `triggers_replace` has the variabl
 one without the other.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -1,24 +1,29 @@
 """The jobspecs of `nomad_job` resources, as Terraform or OpenTofu has rendered them."""
 
-from __future__ import annotations
-
 import logging
 import os
 import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.provision.terraform.environment import variable_text
 from nomad_testkit.redaction import redact
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.provision.terraform.state import State
-    from nomad_testkit.provision.terraform.workspace import Workspace
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.jobs.files import JobSource, inline_files
+lazy from nomad_testkit.jobs.search import job_configurations
+lazy from nomad_testkit.provision.terraform.config.job_resources import PREFIX, STAND_IN, job_address, job_resources
+lazy from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, Module
+lazy from nomad_testkit.provision.terraform.deploy import running_again
+lazy from nomad_testkit.provision.terraform.job_plan import plan_jobs
+lazy from nomad_testkit.provision.terraform.state import State
+lazy from nomad_testkit.provision.terraform.tool import find_tool
+lazy from nomad_testkit.provision.terraform.workspace import STATE, Workspace
+lazy from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.targets.base import as_target
 
 logger = logging.getLogger(__name__)
 
@@ -45,10 +50,6 @@ def rendered_jobs(cluster: Cluster, paths: Sequence[Path] = ()) -> list[Rendered
     The first come from the state of the last apply, in any process. The others are only planned, without providers.
     Raise TerraformError if the cluster's state cannot be read, and OSError for a path that cannot.
     """
-    from nomad_testkit.provision.terraform.config.job_resources import PREFIX, STAND_IN, job_address
-    from nomad_testkit.provision.terraform.workspace import Workspace
-    from nomad_testkit.runs.run import Run
-
     run = Run.by_id(cluster.run_id)
     own = Workspace.load(run.folder) if run else None
     jobs = []
@@ -65,23 +66,16 @@ def rendered_jobs(cluster: Cluster, paths: Sequence[Path] = ()) -> list[Rendered
 
 
 def _state(workspace: Workspace, cluster: Cluster) -> State:
-    from nomad_testkit.provision.terraform.deploy import running_again
-    from nomad_testkit.provision.terraform.state import State
-    from nomad_testkit.provision.terraform.workspace import STATE
-    from nomad_testkit.targets.base import as_target
 
     try:
         return State.parse((workspace.directory / STATE).read_text())
-    except (OSError, ValueError, KeyError):  # encrypted: only the program can read it
+    except OSError, ValueError, KeyError:  # encrypted: only the program can read it
         with running_again(workspace, cluster.run_id, as_target(cluster.target), {}) as runner:
             return workspace.state(runner)
 
 
 def _other_roots(paths: Sequence[Path], own: Workspace | None) -> list[Path]:
     """List the configurations with jobs that are neither the cluster's, nor a module of it or of each other."""
-    from nomad_testkit.jobs.search import job_configurations
-    from nomad_testkit.provision.terraform.config.module_tree import Module
-
     found = [folder.resolve() for path in paths for folder in job_configurations(Path(path).expanduser().absolute())]
     if not found:
         return []
@@ -92,10 +86,6 @@ def _other_roots(paths: Sequence[Path], own: Workspace | None) -> list[Path]:
 
 
 def _planned(folder: Path, own: Workspace | None, scratch: Path) -> list[RenderedJob]:
-    from nomad_testkit.provision.terraform.config.job_resources import job_resources
-    from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, Module
-    from nomad_testkit.provision.terraform.job_plan import plan_jobs
-    from nomad_testkit.provision.terraform.tool import find_tool
 
     try:
         tool = find_tool(own.tool if own else None, folder)
@@ -111,8 +101,6 @@ def _planned(folder: Path, own: Workspace | None, scratch: Path) -> list[Rendere
 
 def _rendered(address: str, values: Mapping[str, Any], workspace: Workspace, obstacle: str = "") -> RenderedJob:
     """Return the job of a stand-in with these arguments."""
-    from nomad_testkit.jobs.files import JobSource, inline_files
-
     given, variables = values.get("input") or {}, values.get("triggers_replace") or {}
     text, template = given.get("jobspec"), _users_file(given.get("file"), workspace)
     if not obstacle and not (isinstance(text, str) and text.strip()):

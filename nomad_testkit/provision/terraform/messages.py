@@ -3,8 +3,6 @@
 Both use the format of https://developer.hashicorp.com/terraform/internals/machine-readable-ui.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence

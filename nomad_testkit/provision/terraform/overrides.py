@@ -1,7 +1,5 @@
 """Make the run's override files win over the user's, and check that the state is the run's own."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path
@@ -33,7 +31,7 @@ def require_own_backend(directory: Path, origin: Path, workspace_dir: str | None
         backend = json.loads((directory / ".terraform/terraform.tfstate").read_text())["backend"]
         arguments = {name: value for name, value in backend["config"].items() if value}
         kind, is_default = backend["type"], arguments == ({"workspace_dir": workspace_dir} if workspace_dir else {})
-    except (OSError, ValueError, KeyError, TypeError, AttributeError):
+    except OSError, ValueError, KeyError, TypeError, AttributeError:
         kind, is_default = "that cannot be read", False
     if kind != "local" or not is_default:
         raise ExampleError(

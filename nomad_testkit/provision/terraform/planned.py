@@ -1,7 +1,5 @@
 """The resources in a plan's JSON: https://developer.hashicorp.com/terraform/internals/json-format."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

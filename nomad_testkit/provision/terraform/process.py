@@ -3,8 +3,6 @@
 Writing to a pipe would kill the program together with this process, and lose what it was creating from the state.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

@@ -4,8 +4,6 @@ The cache and a workspace's ``.terraform/providers`` have the same layout: HOST/
 version's directory in the cache is that of its last use.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import os

@@ -1,7 +1,5 @@
 """The machines of a Terraform configuration."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 They are read from the run's copy of the configuration, so values of tfvars files are stored nowhere else.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

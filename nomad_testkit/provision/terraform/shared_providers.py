@@ -5,8 +5,6 @@ installed, in a file that all processes of the night know. A later one that woul
 leave that provider alone, and the copy gets a link instead.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator, Mapping, Sequence

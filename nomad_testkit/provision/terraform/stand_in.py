@@ -1,12 +1,11 @@
 """What the embedded target substitutes: an image for the AMIs that only AWS has, and resources that it only records."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy from botocore.exceptions import BotoCoreError, ClientError
 
 from nomad_testkit import substitutions
 from nomad_testkit.ec2.aws_services import only_recorded
@@ -21,11 +20,9 @@ from nomad_testkit.provision.terraform.planned import without_indices
 from nomad_testkit.provision.terraform.state import State
 from nomad_testkit.provision.terraform.workspace import STATE, Workspace
 from nomad_testkit.targets.base import Target, is_real_account
-
-if TYPE_CHECKING:
-    from nomad_testkit.examples.example import Example
-    from nomad_testkit.provision.apply import Context
-
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.provision.apply import Context
+lazy from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 OVERRIDE = f"{GENERATED}ami_override.tf"
 _IMAGE = "stand-in"
@@ -37,8 +34,6 @@ _LOOKUPS = ("aws_ami", "aws_ami_ids")
 
 def choose_stand_in(workspace: Workspace, example: Example, target: Target, run_id: str, image: str = "") -> None:
     """Make the image under test, or `image`, the stand-in of a workspace whose modules are installed; not on AWS."""
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
     modules = [folder for folder, _, _ in aws_providers(workspace.directory)] if target.own_image else []
     if not modules or _replaced(target, run_id) is None:
         return
@@ -97,8 +92,6 @@ def report_unused_image(state: State, context: Context) -> None:
 
 def _replaced(target: Target, run_id: str) -> list[dict[str, str]] | None:
     """List what a run's stand-in has replaced; None if the cloud has ended, or is of a release without stand-ins."""
-    from botocore.exceptions import BotoCoreError, ClientError
-
     with suppress(BotoCoreError, ClientError):
         return list(target.client("ec2").describe_images(Filters=[{"Name": REPLACED, "Values": [run_id]}])["Images"])
     return None
@@ -135,7 +128,7 @@ def recorded_in(run_folder: Path) -> list[str]:
     try:
         workspace = Workspace.load(run_folder)
         return recorded(State.parse((workspace.directory / STATE).read_text())) if workspace else []
-    except (OSError, ValueError, KeyError, TestkitError):
+    except OSError, ValueError, KeyError, TestkitError:
         return []
 
 

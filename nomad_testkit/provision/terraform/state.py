@@ -1,7 +1,5 @@
 """The resources and outputs in a Terraform state, and what an apply has created."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ The bucket has the run's tags, and is deleted once the state is empty. Its objec
 new bucket and blocks public access to it.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

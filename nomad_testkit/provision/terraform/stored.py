@@ -3,8 +3,6 @@
 The copy has the layout of the repository. A note in its root module says what else belongs to it.
 """
 
-from __future__ import annotations
-
 import glob
 import json
 from collections.abc import Mapping, Sequence

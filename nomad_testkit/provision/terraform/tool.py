@@ -5,8 +5,6 @@ Terraform 1.4 introduced `terraform_data`, and a plugin cache that works without
 configurations and ``-json`` output until 2.0.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys
@@ -219,7 +217,7 @@ def checked(path: Path, *, why: str = "") -> Tool:
 
 def _choose(folder: Path) -> tuple[str, str]:
     try:
-        locked = (folder / LOCK_FILE).read_text(encoding="utf-8", errors="replace")
+        locked = (folder / LOCK_FILE).read_text(errors="replace")
     except OSError:
         locked = ""
     named = [name for name, product in PRODUCTS.items() if f'"{product.registry}/' in locked]

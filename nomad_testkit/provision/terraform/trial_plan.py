@@ -1,7 +1,5 @@
 """Plan an example against an embedded EC2 as a deployment would, and launch none of its hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

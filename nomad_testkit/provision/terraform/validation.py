@@ -1,7 +1,5 @@
 """Let Terraform or OpenTofu validate an example, in a temporary copy and without a target or credentials."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The versions of providers and modules that `init` has chosen, and how a copy gets the same ones again."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -88,7 +86,7 @@ def drop_verified_hashes(directory: Path) -> None:
     """
     file = directory / LOCK_FILE
     if file.is_file():
-        replace_private(file, _HASHES.sub("", file.read_text(encoding="utf-8")))
+        replace_private(file, _HASHES.sub("", file.read_text()))
 
 
 def pin_calls(modules: Iterable[Module], versions: Mapping[str, str]) -> bool:

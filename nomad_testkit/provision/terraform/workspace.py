@@ -1,7 +1,5 @@
 """A run's copy of a configuration: applied in the run's folder, and destroyed from the state kept there."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -12,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
+lazy import fcntl
 
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import (
@@ -330,7 +329,7 @@ class Workspace:
             return State.parse((self.directory / STATE).read_text())
         except FileNotFoundError:
             return State()
-        except (ValueError, KeyError):  # encrypted: only the program can read it
+        except ValueError, KeyError:  # encrypted: only the program can read it
             return State.parse(runner.ask("state", "pull"))
 
     def in_state(self, runner: Runner) -> list[str]:
@@ -339,7 +338,7 @@ class Workspace:
             return sorted(resource.address for resource in State.parse((self.directory / STATE).read_text()).resources)
         except FileNotFoundError:
             return []
-        except (ValueError, KeyError):  # encrypted, or being written
+        except ValueError, KeyError:  # encrypted, or being written
             return runner.ask("state", "list").splitlines()
 
     def await_state(self, deadline: Deadline) -> None:
@@ -347,7 +346,6 @@ class Workspace:
         with (self.directory / STATE).open("r+") as file:
 
             def probe() -> Ok[None] | Pending:
-                import fcntl  # missing on Windows
 
                 try:
                     fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)  # the lock of the local backend
@@ -452,7 +450,7 @@ class Workspace:
             resources = [*state["resources"], *(entry["resource"] for entry in dropped)]
         except FileNotFoundError:
             return []
-        except (ValueError, KeyError, OSError):
+        except ValueError, KeyError, OSError:
             return [f"everything in {self.directory / STATE}, which cannot be read here"]
         return [
             ".".join(part for part in (resource.get("module"), resource["type"], resource["name"]) if part)

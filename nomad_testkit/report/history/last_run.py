@@ -1,7 +1,5 @@
 """Compare runs with the last comparable ones in the history."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from nomad_testkit.errors import HistoryError

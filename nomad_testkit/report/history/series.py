@@ -1,7 +1,5 @@
 """Group the figures of comparable runs: the same example, size and target."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from statistics import median
 from typing import Any

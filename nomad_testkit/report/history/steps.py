@@ -4,8 +4,6 @@ Durations have long tails, so everything works on medians. The series is cut int
 deviation from their medians, with a penalty for each part. Cuts that fail `_is_step` are then undone, smallest first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise, product
 from math import log, sqrt

@@ -1,7 +1,5 @@
 """Store the figures of all runs on this machine; several runs may write at once."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Iterator, Mapping, Sequence

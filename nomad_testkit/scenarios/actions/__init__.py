@@ -4,8 +4,6 @@ Each function tries its action on all hosts at once. It raises CheckFailed with 
 and NothingLookedAt if there was nothing to try. The report lists what could not be tried.
 """
 
-from __future__ import annotations
-
 from nomad_testkit.scenarios.actions.calls import try_calls
 from nomad_testkit.scenarios.actions.certificates import try_handshakes
 from nomad_testkit.scenarios.actions.enabled_drivers import require_enabled_drivers

@@ -4,11 +4,9 @@ A health check runs on the task's own host, so it passes behind any firewall. Pa
 container and of a bridge network take different ways through that firewall.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.checks.probe_tasks import STARTS, Started, drivers_of, started
 from nomad_testkit.checks.reachability import CloudRules, reach
@@ -22,9 +20,7 @@ from nomad_testkit.jobs.probes import MESSAGE, Probe, job_network
 from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.scenarios.actions.tasks import clients_for
 from nomad_testkit.wait import Broken, Ok, Pending
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 ROUNDS = 2
 """How often all callers have to fail while the probe responds on its own host."""

@@ -1,10 +1,8 @@
 """The task drivers that a client is meant to have. Nomad calls a client ready without them, and logs nothing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.checks.host_state import node_of
 from nomad_testkit.checks.retries import settled
@@ -14,9 +12,7 @@ from nomad_testkit.jobs.probes import DRIVERS
 from nomad_testkit.scenarios.actions.certificates import self_description
 from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 FINGERPRINT_SECONDS = 60.0
 """Nomad looks for a driver's software every 30 s."""

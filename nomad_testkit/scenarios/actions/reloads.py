@@ -1,13 +1,11 @@
 """A reload of each agent by its unit. `systemctl reload` mostly just sends a signal, so its status proves little."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.configuration import without_values
@@ -23,9 +21,7 @@ from nomad_testkit.files.scripts import parse_properties, script, with_variables
 from nomad_testkit.scenarios.actions.certificates import is_outdated, self_description
 from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 SIGNAL_SECONDS = 20.0
 """How long an agent may take to log that it got the signal."""

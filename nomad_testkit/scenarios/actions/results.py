@@ -1,12 +1,9 @@
 """Run actions on many hosts at once, and report their results as those of checks."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, TypeVar
 
 from nomad_testkit.cluster.check import NotLookedAt, Verdict, seen_in
 from nomad_testkit.cluster.groups import names_alone
@@ -18,11 +15,8 @@ from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.results.result import Result
 from nomad_testkit.wait import Broken, Ok, Pending
 from nomad_testkit.words import limited
+lazy from nomad_testkit.cluster.cluster import Cluster
 
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-
-T = TypeVar("T")
 Outcome = Verdict | NotLookedAt
 
 _THREADS = 32
@@ -61,7 +55,7 @@ class Action:
         return redact(f"{self.host}: {self.action}: {seen_in(self.outcome)}")
 
 
-def at_once(items: Sequence[T], action: Callable[[T], Iterable[Action]]) -> list[Action]:
+def at_once[T](items: Sequence[T], action: Callable[[T], Iterable[Action]]) -> list[Action]:
     """Call `action` for all items in parallel, and return the results in the order of the items."""
     with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-action") as pool:
         return [result for results in pool.map(lambda item: list(action(item)), items) for result in results]

@@ -1,9 +1,7 @@
 """A task as another user than the agent's."""
 
-from __future__ import annotations
-
 import re
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.checks.probe_tasks import STARTS, Started, drivers_of, started, usable_clients
 from nomad_testkit.cluster.check import NotLookedAt
@@ -11,9 +9,7 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.jobs.probes import DRIVERS, Probe
 from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial
 from nomad_testkit.wait import Broken, Ok
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 CLOSED_DIRECTORY = re.compile(r"fork/exec \S+: permission denied")
 

@@ -1,13 +1,11 @@
 """Writes without a token. The agent decides, so its policies, roles and default token may be written in any way."""
 
-from __future__ import annotations
-
 import secrets
 import uuid
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.per_agent import every_agent
@@ -17,10 +15,8 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.scenarios.actions.results import Action, Outcome, Trial, at_once
 from nomad_testkit.wait import Broken, Ok, Pending
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.session import AgentClient
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.agents.clients.session import AgentClient
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 _AUTOPILOT = f"/v1/operator/autopilot/configuration?cas={2**62}"
 """No change has this index, so the servers authorize the write and then discard it."""

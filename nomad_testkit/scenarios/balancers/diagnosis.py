@@ -1,7 +1,5 @@
 """Decide from one look at a route what keeps requests from its hosts. Nothing here does I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from enum import IntEnum

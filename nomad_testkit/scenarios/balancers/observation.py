@@ -3,8 +3,6 @@
 The health check is repeated on the host itself. A balancer may take minutes for its verdict, and rarely gives a reason.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Read what a deployment's load balancers forward, in terms that classic, application and network balancers share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

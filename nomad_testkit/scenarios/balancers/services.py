@@ -1,7 +1,5 @@
 """What the verdicts on a project's jobs tell about the services behind its load balancers."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ A route that works is a passed check, which a night remembers. One that does not
 good night, or if its defect is certain. Otherwise it is not tested.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor

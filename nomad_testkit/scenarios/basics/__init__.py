@@ -1,7 +1,5 @@
 """Use each basic function of a cluster once. These are actions as in `scenarios.actions`, for the run's own cluster."""
 
-from __future__ import annotations
-
 from nomad_testkit.scenarios.basics.daily import try_daily_operations
 from nomad_testkit.scenarios.basics.drains import try_drain
 from nomad_testkit.scenarios.basics.job_types import try_job_types

@@ -1,11 +1,8 @@
 """One attempt at an operation: a sequence of steps, of which the first that fails decides the result."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from nomad_testkit.checks.probe_tasks import STARTS
 from nomad_testkit.checks.retries import settled
@@ -16,8 +13,6 @@ from nomad_testkit.errors import AgentApiError, Cause, FaultError, HostError, Jo
 from nomad_testkit.scenarios.actions.results import Action, Outcome, at_once
 from nomad_testkit.scenarios.api_errors import as_api_errors
 from nomad_testkit.wait import Broken, Ok, Pending
-
-T = TypeVar("T")
 
 _LASTING = re.compile(r"/[^\s:]*: (read-only file system|permission denied|operation not permitted)")
 """The kernel has refused a path to an agent that runs. Its mounts and its user do not change, so no retry can help."""
@@ -31,7 +26,7 @@ class Stopped(Exception):
         self.outcome = outcome
 
 
-def until(look: Callable[[], T | Pending | Broken | NotLookedAt], within: float = STARTS) -> T:
+def until[T](look: Callable[[], T | Pending | Broken | NotLookedAt], within: float = STARTS) -> T:
     """Call `look` until it returns a value. Raises Stopped for any other answer, and for Pending at the deadline."""
 
     def permitted() -> T | Pending | Broken | NotLookedAt:

@@ -1,7 +1,5 @@
 """The daily operations on tasks, jobs and agents."""
 
-from __future__ import annotations
-
 import copy
 import secrets
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """A drain of a client under a running task, and its return."""
 
-from __future__ import annotations
-
 from nomad_testkit.checks.probe_tasks import Client, one_client_a_group
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.operations.drain import drained

@@ -1,7 +1,5 @@
 """A job of each type. The servers schedule each type separately, so one client is enough."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

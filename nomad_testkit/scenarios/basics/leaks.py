@@ -1,7 +1,5 @@
 """The agents' secrets, looked for in the environment of a task of each driver and in the files that it can read."""
 
-from __future__ import annotations
-
 import io
 import re
 import shlex

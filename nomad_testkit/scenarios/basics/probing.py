@@ -1,7 +1,5 @@
 """The probe jobs of the basic functions, and their processes as the host sees them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Remedies for a failed restart or kill, chosen by the agent's unit as systemd has loaded it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from nomad_testkit.agents.time_spans import seconds

@@ -1,7 +1,5 @@
 """A restart and a kill of each agent on one host of each group, under a running task of each driver."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence, Set
 from contextlib import ExitStack
 from functools import partial

@@ -1,7 +1,5 @@
 """Restart or kill an agent under systemd or supervisord, and wait until it responds again."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

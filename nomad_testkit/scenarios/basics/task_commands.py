@@ -1,7 +1,5 @@
 """The commands of `nomad alloc` on a running task. The servers forward them to its client."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

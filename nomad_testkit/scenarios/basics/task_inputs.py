@@ -1,7 +1,5 @@
 """What a client prepares for a task: templates that read a variable and a key, and an artifact."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Iterator

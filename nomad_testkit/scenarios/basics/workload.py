@@ -1,7 +1,5 @@
 """Tasks that run on a client while it is disturbed, and what became of their processes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """One more client of a cluster, which boots its AMI's own kernel in a virtual machine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Find the line on a virtual machine's console after which its boot cannot succeed."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

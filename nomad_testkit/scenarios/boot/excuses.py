@@ -1,7 +1,5 @@
 """Tell a host that cannot join because of QEMU's limits from one that is at fault itself."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from nomad_testkit.errors import Cause

@@ -1,7 +1,5 @@
 """Judge whether what an AMI configures for its kernel and its disks is in effect after a boot."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

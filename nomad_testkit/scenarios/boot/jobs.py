@@ -1,7 +1,5 @@
 """Run a task of each driver on the client that has booted."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from nomad_testkit.checks.host_state import node_of

@@ -1,7 +1,5 @@
 """Launch one more client like an existing one, as a virtual machine, and remove it again."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Ask a virtual machine what it is configured to have and what it has. Its network need not work for that."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping

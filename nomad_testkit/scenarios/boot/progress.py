@@ -1,7 +1,5 @@
 """Follow the boot of a virtual machine from outside, and tell as soon as it cannot succeed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,14 +1,10 @@
 """Tell a job that is broken from one that this machine was too busy to start."""
 
-from __future__ import annotations
-
 import os
 import re
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import ParsedAllocation
-    from nomad_testkit.checks.job_state import JobState
+lazy from nomad_testkit.checks.allocations import ParsedAllocation
+lazy from nomad_testkit.checks.job_state import JobState
 
 BUSY = 4.0
 """The load for each processor from which time-outs say nothing about a job."""

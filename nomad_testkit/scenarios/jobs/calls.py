@@ -4,25 +4,20 @@ A port need not accept TCP connections: it may be for UDP, for the host itself, 
 So a silent port is a defect only if a host's firewall cuts off a service, or if the port responded before a change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.listeners import why_refused
 from nomad_testkit.checks.reachability import CloudRules, reach
 from nomad_testkit.cluster.calls import callers, connect, is_loopback
 from nomad_testkit.cluster.matching import host_of
 from nomad_testkit.jobs.ports import ports_of
-
-if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import ParsedAllocation
-    from nomad_testkit.checks.job_state import JobState
-    from nomad_testkit.checks.service_health import ServiceInstance
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.checks.allocations import ParsedAllocation
+lazy from nomad_testkit.checks.job_state import JobState
+lazy from nomad_testkit.checks.service_health import ServiceInstance
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.jobs.job import Job
 
 
 @dataclass

@@ -1,10 +1,7 @@
 """What a proof says at its end: how a job fails, or what a working one has shown. Nothing here does I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.scheduling import why_no_place
 from nomad_testkit.jobs.task_events import crash_reason
@@ -13,13 +10,11 @@ from nomad_testkit.scenarios.jobs import pages
 from nomad_testkit.scenarios.jobs.crashes import CRASHES
 from nomad_testkit.scenarios.jobs.outcome import FAILS, WORKS, Outcome
 from nomad_testkit.scenarios.jobs.shortfalls import unfinished
-
-if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import ParsedAllocation
-    from nomad_testkit.checks.job_state import JobState
-    from nomad_testkit.checks.service_health import ServiceInstance
-    from nomad_testkit.jobs.task_output import TaskOutput
-    from nomad_testkit.scenarios.jobs.calls import Calls
+lazy from nomad_testkit.checks.allocations import ParsedAllocation
+lazy from nomad_testkit.checks.job_state import JobState
+lazy from nomad_testkit.checks.service_health import ServiceInstance
+lazy from nomad_testkit.jobs.task_output import TaskOutput
+lazy from nomad_testkit.scenarios.jobs.calls import Calls
 
 
 def judge_failure(last: Outcome, state: JobState, crashes: int, output: TaskOutput | None) -> Outcome:

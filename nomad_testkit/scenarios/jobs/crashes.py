@@ -1,16 +1,12 @@
 """Count how often a job's tasks crash while it is watched."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import ParsedAllocation
-    from nomad_testkit.checks.job_state import JobState
-    from nomad_testkit.scenarios.jobs.outcome import Outcome
+lazy from nomad_testkit.checks.allocations import ParsedAllocation
+lazy from nomad_testkit.checks.job_state import JobState
+lazy from nomad_testkit.scenarios.jobs.outcome import Outcome
 
 CRASHES = 2
 """With how many crashes of one allocation a job is given up."""

@@ -1,19 +1,15 @@
 """Why a job's first failure may be the test's fault, and not the job's."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.lookups import commanded_jobs, looked_up_services
 from nomad_testkit.jobs.refusals import VAULT, Refusal
 from nomad_testkit.jobs.services import services_of
 from nomad_testkit.targets.embedded.vault_server import ADDRESS as DEV_VAULT
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 Json = Mapping[str, Any]
 

@@ -1,21 +1,17 @@
 """Whether the services of a job's allocations are registered and pass their checks, in Consul or in Nomad."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.checks.listeners import why_refused
 from nomad_testkit.checks.service_health import REFUSED, LatestOutputs, ServiceInstance
 from nomad_testkit.jobs.services import group_services, provider_of, services_of
 from nomad_testkit.scenarios.jobs.shortfalls import Unhealthy
-
-if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import ParsedAllocation
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.checks.allocations import ParsedAllocation
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.jobs.job import Job
 
 Json = Mapping[str, Any]
 

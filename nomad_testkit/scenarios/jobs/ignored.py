@@ -1,16 +1,12 @@
 """Find the settings of a job that new servers accept without a word, and no longer store."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.jobs.job import Job, prepare
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 
 def settings_of(spec: Mapping[str, Any]) -> set[str]:

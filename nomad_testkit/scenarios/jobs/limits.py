@@ -1,9 +1,7 @@
 """Find the tasks whose `kill_timeout` their clients cut without a warning."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.matching import host_of
@@ -13,11 +11,9 @@ from nomad_testkit.jobs.durations import SECOND, as_duration
 from nomad_testkit.results.result import DEFECT, FAILED, Result
 from nomad_testkit.settings.durations import parse_duration
 from nomad_testkit.words import short_list
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.jobs.job import Job
-    from nomad_testkit.scenarios.jobs.rows import Row
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.scenarios.jobs.rows import Row
 
 Json = Mapping[str, Any]
 

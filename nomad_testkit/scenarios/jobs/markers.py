@@ -1,7 +1,5 @@
 """Put a marker into each volume and sticky disk of a job before a change, and look for it afterwards."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import shlex
@@ -10,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.cluster.matching import host_of
@@ -19,11 +17,9 @@ from nomad_testkit.jobs.copies import writable_mounts
 from nomad_testkit.runs.tags import RUN_TAG
 from nomad_testkit.targets.aws.errors import AWS_ERRORS
 from nomad_testkit.targets.base import as_target, find_instances
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.cluster.host import Host
-    from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.host import Host
+lazy from nomad_testkit.jobs.job import Job
 
 Json = Mapping[str, Any]
 

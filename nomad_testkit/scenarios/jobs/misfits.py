@@ -1,10 +1,8 @@
 """What fails a job on a declared cluster, although any other cluster of a test would be an excuse for it."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.examples.example import Example
@@ -12,9 +10,7 @@ from nomad_testkit.jobs.declaring import misfit_of, why_impossible
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
 from nomad_testkit.targets.embedded.registry import Registry, job_images
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 Json = Mapping[str, Any]
 

@@ -1,18 +1,13 @@
 """How a project wants its jobs to be run and judged."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import UsageError, near_miss
 from nomad_testkit.scenarios.jobs.sources import job_paths, require_list
 from nomad_testkit.settings import values
-
-if TYPE_CHECKING:
-    from nomad_testkit.operations.vault import Vault
+lazy from nomad_testkit.operations.vault import Vault
 
 
 @dataclass(frozen=True)

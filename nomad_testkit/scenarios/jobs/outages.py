@@ -4,8 +4,6 @@ All services share one budget of requests, so that hundreds of jobs cost no more
 the instance's own host, which every security group admits.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time
@@ -14,7 +12,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from itertools import cycle
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.events import StepEvent, listen
 from nomad_testkit.jobs.lookups import restarts_with_services
@@ -24,10 +22,8 @@ from nomad_testkit.operations.http_traffic.flow import PASSING_ERRORS, REFRESH_S
 from nomad_testkit.operations.http_traffic.results import BLIND_SECONDS, STALE_SECONDS, Attempt, Results
 from nomad_testkit.operations.http_traffic.routes import FOREIGN_ADDRESS, OWN_HOST, Routes
 from nomad_testkit.operations.http_traffic.senders import NO_INSTANCE, OK, TCP, UNMEASURED, Outcome, Request
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.calls import Page
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.calls import Page
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 Json = Mapping[str, Any]
 

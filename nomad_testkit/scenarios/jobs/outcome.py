@@ -1,15 +1,12 @@
 """What a job has shown in one proof."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.calls import Page
-    from nomad_testkit.jobs.refusals import Refusal
-    from nomad_testkit.scenarios.jobs.pages import Answers
+lazy from nomad_testkit.cluster.calls import Page
+lazy from nomad_testkit.jobs.refusals import Refusal
+lazy from nomad_testkit.scenarios.jobs.pages import Answers
 
 State = Literal["works", "fails", "not judged"]
 WORKS: State = "works"

@@ -1,22 +1,18 @@
 """Run the checks that a project has for single jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.scenarios.jobs.proof import THREADS
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.scenarios.jobs.rows import Row
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.scenarios.jobs.rows import Row
 
 Moment = Literal["before", "after"]
 SECONDS = 300.0

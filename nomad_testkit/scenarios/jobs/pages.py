@@ -3,21 +3,17 @@
 Bodies are never shown or stored, since a page may hold secrets.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from requests.utils import requote_uri
 
 from nomad_testkit.cluster.calls import Page, Response, request
 from nomad_testkit.jobs.services import group_services
-
-if TYPE_CHECKING:
-    from nomad_testkit.scenarios.jobs.calls import Listener
+lazy from nomad_testkit.scenarios.jobs.calls import Listener
 
 _UNKNOWN_PORT_SECONDS = 5.0
 """How long a port gets to show that it speaks HTTP: many others wait for more, and send nothing."""

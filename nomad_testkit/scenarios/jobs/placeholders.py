@@ -1,21 +1,17 @@
 """The keys, variables and secrets that a job waits for: the lines that provide them, and placeholders for them."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.jobs.lookups import Datum, data_missed_in, data_read_by
 from nomad_testkit.words import short_list
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.operations.vault import Vault
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.operations.vault import Vault
 
 logger = logging.getLogger(__name__)
 

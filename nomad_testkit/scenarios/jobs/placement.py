@@ -1,20 +1,15 @@
 """Where a job's allocations run, and what they get from these clients."""
 
-from __future__ import annotations
-
 from collections.abc import Set
-from typing import TYPE_CHECKING
 
 from nomad_testkit.cluster.matching import HostIndex, Listed, gone_ids, host_of
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.lookups import node_facts
-
-if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import ParsedAllocation
-    from nomad_testkit.checks.job_state import JobState
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.jobs.job import Job
-    from nomad_testkit.scenarios.jobs.outcome import Outcome
+lazy from nomad_testkit.checks.allocations import ParsedAllocation
+lazy from nomad_testkit.checks.job_state import JobState
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.scenarios.jobs.outcome import Outcome
 
 
 def queued_jobs(cluster: Cluster) -> set[tuple[str, str]]:

@@ -1,7 +1,5 @@
 """Bring what a project's jobs need to the run's own cluster: their specifications, and the project's own script."""
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import re
@@ -9,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
 from nomad_testkit import substitutions
@@ -24,10 +22,9 @@ from nomad_testkit.jobs.search import files_among
 from nomad_testkit.jobs.specifications import Specification, specifications
 from nomad_testkit.redaction import is_secret_name, remember
 from nomad_testkit.settings import Settings
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.scenarios.jobs.sources import JobFile
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.downloads.agents import sources
+lazy from nomad_testkit.scenarios.jobs.sources import JobFile
 
 logger = logging.getLogger(__name__)
 
@@ -143,10 +140,9 @@ class Specifications:
 
     @cached_property
     def _nomad(self) -> Path:
-        from nomad_testkit.downloads.agents.sources import get_agent
 
         own = find_program(self._cluster.nomad)
-        return own or get_agent("nomad", Settings().nomad_version, progress=logger.info).path
+        return own or sources.get_agent("nomad", Settings().nomad_version, progress=logger.info).path
 
     def _arguments(self, one: Specification, name: str) -> list[str]:
         file = str(one.file)

@@ -1,7 +1,5 @@
 """Watch jobs until each has shown that it works, or that it will not; all at the same time."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time
@@ -10,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
-from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.causes import RecentLogs, explained_state
 from nomad_testkit.checks.job_state import Goal, JobState
@@ -30,10 +27,8 @@ from nomad_testkit.scenarios.jobs.health import first_unhealthy, instances_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.scenarios.jobs.shortfalls import Shortfall
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.jobs.job import Job
 
 logger = logging.getLogger(__name__)
 

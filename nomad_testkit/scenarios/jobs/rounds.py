@@ -1,11 +1,8 @@
 """Judge jobs on a declared cluster, in rounds: one that another has crowded out gets the next round."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from nomad_testkit.events import JobEvent
 from nomad_testkit.results.result import FAILED, JOB, NOT_JUDGED, STEP, Result
@@ -17,9 +14,7 @@ from nomad_testkit.scenarios.jobs.rows import Row, require_none_failed, require_
 from nomad_testkit.scenarios.jobs.selection import needs, with_needed
 from nomad_testkit.scenarios.jobs.sources import JobFile
 from nomad_testkit.scenarios.jobs.verdicts import ProvedJobs
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 logger = logging.getLogger(__name__)
 

@@ -1,10 +1,7 @@
 """One job's way through a test, and its row in the report."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
 from nomad_testkit.cluster.groups import names_alone, with_names
 from nomad_testkit.errors import Cause, CheckFailed
@@ -17,11 +14,9 @@ from nomad_testkit.results.result import Result
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.words import cut_middle
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.jobs.job import Job
-    from nomad_testkit.scenarios.jobs.submission import Submission
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.scenarios.jobs.submission import Submission
 
 _LONGEST = 900
 """Characters of a cause."""

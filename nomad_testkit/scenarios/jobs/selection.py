@@ -1,7 +1,5 @@
 """Choose the jobs that a change concerns: the edited ones, those that look them up, and all that these need."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

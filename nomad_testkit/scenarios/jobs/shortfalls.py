@@ -1,11 +1,8 @@
 """Judge one look at a job: what keeps it from working, and whether that may still pass. Nothing here does I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.placement import open_failures
 from nomad_testkit.checks.scheduling import why_no_place
@@ -14,11 +11,9 @@ from nomad_testkit.jobs.refusals import VAULT, Refusal
 from nomad_testkit.scenarios.jobs import pages
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, State
 from nomad_testkit.wait import Broken, Pending
-
-if TYPE_CHECKING:
-    from nomad_testkit.checks.allocations import ParsedAllocation
-    from nomad_testkit.checks.job_state import JobState
-    from nomad_testkit.scenarios.jobs.calls import Calls
+lazy from nomad_testkit.checks.allocations import ParsedAllocation
+lazy from nomad_testkit.checks.job_state import JobState
+lazy from nomad_testkit.scenarios.jobs.calls import Calls
 
 STOPPED = "something other than the test has stopped it"
 _NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")

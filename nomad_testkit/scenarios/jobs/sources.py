@@ -1,14 +1,12 @@
 """Read a project's jobs: its files, and what Terraform has rendered."""
 
-from __future__ import annotations
-
 import re
 import tempfile
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused, causes_of
@@ -19,9 +17,7 @@ from nomad_testkit.jobs.search import job_files
 from nomad_testkit.jobs.templates import TERRAFORM, template_kind, unrendered
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
 from nomad_testkit.settings import values
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 Json = dict[str, Any]
 _LACKING = re.compile(

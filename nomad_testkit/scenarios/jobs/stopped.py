@@ -1,18 +1,13 @@
 """Find the jobs that had failed on the new hosts of a rollout when it stopped."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
-from typing import TYPE_CHECKING
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.scheduling import why_no_place
 from nomad_testkit.scenarios.jobs.crashes import CRASHES
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.jobs.job import Job
 
 
 def failure_on_new_hosts(cluster: Cluster, job: Job, old_nodes: Collection[str]) -> str:

@@ -1,14 +1,12 @@
 """Submit a project's jobs under their own ids, and start the runs of batch jobs."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.checks.retries import once_started
@@ -22,10 +20,8 @@ from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
 from nomad_testkit.scenarios.jobs.placeholders import STAND_IN
 from nomad_testkit.scenarios.jobs.prerequisites import provide_namespace
 from nomad_testkit.targets.embedded.registry import load_job_images
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.scenarios.jobs.sources import JobFile
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.scenarios.jobs.sources import JobFile
 
 logger = logging.getLogger(__name__)
 

@@ -1,14 +1,12 @@
 """The verdict on each of a project's jobs: on one cluster, or before and after a change of it."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, NothingLookedAt, TestkitError, UsageError
@@ -29,10 +27,8 @@ from nomad_testkit.scenarios.jobs.rows import Row, in_waves, require_none_failed
 from nomad_testkit.scenarios.jobs.shortfalls import STOPPED
 from nomad_testkit.scenarios.jobs.sources import JobFile, refusal
 from nomad_testkit.scenarios.jobs.submission import Submission
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.jobs.job import Job
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.jobs.job import Job
 
 logger = logging.getLogger(__name__)
 

@@ -1,12 +1,9 @@
 """Record a project's jobs as their files have them. Nothing is submitted."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.owners import without_owners
@@ -30,9 +27,7 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.jobs.sources import JobFile
 from nomad_testkit.scenarios.jobs.submission import Submission
 from nomad_testkit.targets.base import as_target
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 
 def job_view(cluster: Cluster, jobs: Sequence[JobFile]) -> Group:

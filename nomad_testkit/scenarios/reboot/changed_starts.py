@@ -4,8 +4,6 @@ Much differs at every start: ids, tokens, temporary names, the peers that a wrap
 only if the service's files had it before the reboot. It was configured then, and was not in effect.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Wait until a host is what it was before a reboot, or what its predecessor was, and name what is missing."""
 
-from __future__ import annotations
-
 import shlex
 import time
 from contextlib import suppress

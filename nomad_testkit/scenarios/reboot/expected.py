@@ -1,7 +1,5 @@
 """What a host has to have after a boot, and the judges of what it has instead. Nothing here does I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Any

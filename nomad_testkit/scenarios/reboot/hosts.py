@@ -1,7 +1,5 @@
 """Reboot servers and clients, and replace clients."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Require that services run with the same arguments and environment after a reboot as before it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Read the arguments and the environment with which a host's services run, and the files that these come from."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence

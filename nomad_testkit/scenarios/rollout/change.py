@@ -1,7 +1,5 @@
 """What the rollout suite rolls out: a new AMI, a new AMI for each role, or the next version of a configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path

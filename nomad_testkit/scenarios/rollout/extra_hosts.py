@@ -1,7 +1,5 @@
 """Let each group of a cluster that is too small for a rollout launch one more host, and remove that again."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace

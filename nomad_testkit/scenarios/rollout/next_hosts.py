@@ -6,8 +6,6 @@ that is the newest version, plus what `ignore_changes` has withheld. So both sid
 A cause that the earlier configuration had too is only a warning: such a team may update its groups with another tool.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The verdict on a rollout, whoever makes it: observe the cluster before, and judge it afterwards."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -9,7 +7,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.agents.clients.session import in_path
 from nomad_testkit.audit import Finding, Report, audit
@@ -49,10 +47,7 @@ from nomad_testkit.scenarios.jobs.submission import present_jobs
 from nomad_testkit.scenarios.jobs.verdicts import ROLLOUT, ProvedJobs
 from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
-
-if TYPE_CHECKING:
-    from nomad_testkit.audit.waivers import Waiver
-
+lazy from nomad_testkit.audit.waivers import Waiver
 
 FINDING_SECONDS = 60.0
 """How long a new finding of the audit has to last."""
@@ -442,7 +437,7 @@ def _baseline(cluster: Cluster, observer: Observer | None, without: Collection[t
 def _strangers(cluster: Cluster) -> frozenset[str]:
     try:
         views = NoFailedMembers().observe(cluster)
-    except (AgentApiError, Unanswered):  # then none is excused
+    except AgentApiError, Unanswered:  # then none is excused
         return frozenset()
     members = frozenset(name for view in views for answer in view.answers for name in answer.value)
     return members - {host.instance_id for host in cluster.hosts}

@@ -1,7 +1,5 @@
 """Apply tonight's configuration and AMIs to a cluster that Terraform has deployed from earlier ones."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Sessions with an AWS account, or with another API at an endpoint, by the credentials that boto3 finds."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os
@@ -18,6 +16,9 @@ from typing import Any
 
 from botocore import exceptions as aws
 from botocore.config import Config
+lazy import boto3
+lazy from botocore import session
+lazy from botocore.utils import JSONFileCache, SSOTokenLoader
 
 from nomad_testkit.errors import TestkitError, UsageError, near_miss
 from nomad_testkit.redaction import remember
@@ -55,7 +56,6 @@ _ask: Callable[[str], dict[str, Any]] | None = None
 
 
 def _session(region: str | None) -> Any:
-    import boto3
 
     session = boto3.session.Session(region_name=region)
     roles = session._session.get_component("credential_provider").get_provider("assume-role")
@@ -338,7 +338,6 @@ def identity_error(error: Exception, region: str, profile: str, known: Sequence[
 
 
 def _unusable(error: Exception) -> UsageError:
-    from botocore import session
 
     if isinstance(error, aws.ProfileNotFound):
         name = error.kwargs["profile"]
@@ -398,14 +397,12 @@ def _token_end(session: Any) -> datetime | None:
         payload = Path(file or "").read_text().split(".")[1]
         facts = json.loads(base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4)))
         return datetime.fromtimestamp(facts["exp"], UTC)
-    except (OSError, IndexError, ValueError, KeyError, TypeError):
+    except OSError, IndexError, ValueError, KeyError, TypeError:
         return None
 
 
 def _login_end(session: Any) -> datetime | None:
     """Return the end of an SSO login that botocore cannot refresh."""
-    from botocore.utils import JSONFileCache, SSOTokenLoader
-
     config = session.get_scoped_config()
     name = config.get("sso_session")
     start_url = config.get("sso_start_url")
@@ -413,7 +410,7 @@ def _login_end(session: Any) -> datetime | None:
         start_url = session.full_config.get("sso_sessions", {}).get(name, {}).get("sso_start_url")
     try:
         token = SSOTokenLoader(JSONFileCache(Path("~/.aws/sso/cache").expanduser()))(start_url, name)
-    except (aws.BotoCoreError, OSError, ValueError):
+    except aws.BotoCoreError, OSError, ValueError:
         return None
     return None if token.get("refreshToken") else _time(token.get("expiresAt"))
 

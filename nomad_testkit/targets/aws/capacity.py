@@ -1,7 +1,5 @@
 """Read the capacity of an auto scaling group: with weights, a host counts for several units."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Estimate the hourly cost of a deployment on AWS: hosts, their disks and public addresses."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 https://docs.aws.amazon.com/sdkref/latest/guide/feature-process-credentials.html
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from datetime import UTC, datetime, timedelta

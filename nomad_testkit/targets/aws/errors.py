@@ -1,10 +1,7 @@
 """Classify and describe boto3's errors, and retry transient ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import TypeVar
 
 from botocore.exceptions import BotoCoreError, ClientError, HTTPClientError
 from botocore.parsers import ResponseParserError
@@ -12,8 +9,6 @@ from botocore.parsers import ResponseParserError
 from nomad_testkit.errors import errors_as
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
-
-T = TypeVar("T")
 
 AWS_ERRORS = (ClientError, BotoCoreError, ResponseParserError)
 """A gateway between this machine and AWS may answer with a web page, which botocore cannot parse."""
@@ -118,7 +113,7 @@ def is_transient(error: Exception) -> bool:
     return is_throttled(error) or is_unsure(error)
 
 
-def unless_missing(call: Callable[[], T]) -> T | None:
+def unless_missing[T](call: Callable[[], T]) -> T | None:
     """Make a call, and return None if its resource does not exist. Raise boto3's other errors.
 
     AWS answers so to a deletion, too, that botocore has sent twice because the first response was lost.
@@ -131,7 +126,7 @@ def unless_missing(call: Callable[[], T]) -> T | None:
         raise
 
 
-def probe_aws(probe: Callable[[], Ok[T] | Pending | Broken]) -> Ok[T] | Pending | Broken:
+def probe_aws[T](probe: Callable[[], Ok[T] | Pending | Broken]) -> Ok[T] | Pending | Broken:
     """Call a probe that only reads; a transient error counts as Pending, any other as Broken."""
     try:
         return probe()
@@ -140,7 +135,7 @@ def probe_aws(probe: Callable[[], Ok[T] | Pending | Broken]) -> Ok[T] | Pending 
         return Pending(said) if is_transient(error) else Broken(f"AWS refused to answer: {said}")
 
 
-def as_probe(
+def as_probe[T](
     action: Callable[[], T], deadline: Deadline, may_retry: Callable[[Exception], bool]
 ) -> Callable[[], Ok[T] | Pending]:
     """Turn a call into a probe. Before the deadline, an error of AWS counts as Pending if `may_retry` accepts it."""
@@ -156,7 +151,7 @@ def as_probe(
     return probe
 
 
-def retry_transient(what: str, action: Callable[[], T], *, deadline: Deadline | None = None) -> T:
+def retry_transient[T](what: str, action: Callable[[], T], *, deadline: Deadline | None = None) -> T:
     """Retry an idempotent call, such as a deletion, while its error is transient.
 
     Raise the last error at the deadline, by default after RETRY_SECONDS, and any other at once.

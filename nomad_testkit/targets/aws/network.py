@@ -1,7 +1,5 @@
 """Choose a cluster's VPC and subnets on AWS, and the addresses that may reach its hosts."""
 
-from __future__ import annotations
-
 import ipaddress
 import urllib.request
 from collections.abc import Callable, Mapping, Sequence

@@ -1,20 +1,15 @@
 """Retry a call until AWS has caught up with an earlier one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import TypeVar
 
 from nomad_testkit.targets.aws.errors import as_probe, is_in_use, is_not_found, is_transient
 from nomad_testkit.wait import Deadline, wait_until
-
-T = TypeVar("T")
 
 SECONDS = 120.0
 INTERVAL = 0.2
 
 
-def patiently(call: Callable[[], T]) -> T:
+def patiently[T](call: Callable[[], T]) -> T:
     """Retry an idempotent call while a new resource is not found, a freed one is in use, or the error is transient.
 
     Raise boto3's last error after SECONDS, and any other at once.

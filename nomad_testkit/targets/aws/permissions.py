@@ -4,14 +4,12 @@ IAM's simulator (SimulatePrincipalPolicy) checks every call of a run, on the res
 EC2's ``DryRun`` checks the creation of EC2's resources as the real call would; it overrules the simulator.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import Requirement
 from nomad_testkit.runs.tags import RUN_TAG, tag_specification
@@ -19,9 +17,7 @@ from nomad_testkit.targets.aws.account import Identity
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, DENIED, code_of, describe_error
 from nomad_testkit.targets.aws.policy import needed_permissions, seen_calls
 from nomad_testkit.targets.base import LaunchRequest
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
+lazy from nomad_testkit.events import Progress
 
 REMEDY = "allow it, as the policy does that `nomad-testkit iam-policy` prints"
 _POLICY_REMEDY = (

@@ -1,7 +1,5 @@
 """The IAM policies in ``examples/nightly``, and the recorded calls from which tests derive them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

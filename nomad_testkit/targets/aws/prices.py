@@ -1,7 +1,5 @@
 """A small table of EC2 prices, for accounts that may not read the price list."""
 
-from __future__ import annotations
-
 TAKEN_ON = "2025-01-01"
 REGION = "us-east-1"
 

@@ -6,8 +6,6 @@ asks boto3. They call it again before the credentials expire, and it does not ne
 No file holds a key.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,21 +1,17 @@
 """Check an account's vCPU quotas and the zones that offer an instance type."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from itertools import batched
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import Requirement
 from nomad_testkit.targets.aws.account import partition_of
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, describe_error
 from nomad_testkit.targets.base import LaunchRequest, find_instances, find_zones
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
+lazy from nomad_testkit.events import Progress
 
 # Each family's quotas of running vCPUs: on demand, and of spot instances
 # (https://docs.aws.amazon.com/ec2/latest/instancetypes/ec2-instance-quotas.html).

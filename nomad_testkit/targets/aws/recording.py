@@ -1,7 +1,5 @@
 """Record the calls to an AWS account with its answers, which tests can replay afterwards."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Each is tried for real, which costs nothing. IAM's simulator is not enough: a ro
 cannot evaluate every condition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any

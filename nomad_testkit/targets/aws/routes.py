@@ -3,8 +3,6 @@
 https://docs.aws.amazon.com/vpc/latest/userguide/configure-subnets.html#subnet-types
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Enum
 from ipaddress import IPv4Network, collapse_addresses

@@ -1,11 +1,10 @@
 """Query auto scaling groups, and what they launch. Each function that takes a client raises AWS_ERRORS."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 from nomad_testkit.runs.tags import RUN_TAG, checked_run_id
+lazy from nomad_testkit.targets.aws.errors import unless_missing
 
 Json = Mapping[str, Any]
 
@@ -56,8 +55,6 @@ def launch_settings(client: Callable[[str], Any], group: Json) -> dict[str, Any]
 
 def can_launch(client: Callable[[str], Any], group: Json) -> bool:
     """Return whether a group's launch template or launch configuration still exists."""
-    from nomad_testkit.targets.aws.errors import unless_missing
-
     if template := template_of(group):
         return unless_missing(lambda: _template_data(client, template)) is not None
     names = [group["LaunchConfigurationName"]]

@@ -1,11 +1,9 @@
 """An AWS account as a target: named by the user, and checked before anything is created."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 from nomad_testkit.errors import DeployError, PreflightError, Requirement, TestkitError, UsageError
 from nomad_testkit.targets.aws import cost, permissions, quotas
@@ -23,13 +21,10 @@ from nomad_testkit.targets.aws.required_reads import require_reads
 from nomad_testkit.targets.aws.routes import Reach, reaches
 from nomad_testkit.targets.base import LaunchRequest, OnEc2, find_image, offering
 from nomad_testkit.targets.network import Network, Subnet
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.examples.example import Example
-    from nomad_testkit.settings import Settings
-    from nomad_testkit.targets.network import Instance
-
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.settings import Settings
+lazy from nomad_testkit.targets.network import Instance
 
 ACCOUNT_OPTION = "--nomad-aws-account"
 _SMALLEST = "nomad-testkit up nomad-consul-colocated-cluster --servers 1 --clients 1"

@@ -1,14 +1,14 @@
 """The APIs of an existing cluster, each behind its guard, and the hosts that they list."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
+
+lazy import requests
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.clients.consul import ConsulClient
@@ -22,12 +22,6 @@ from nomad_testkit.targets.connected.credentials import Gate
 from nomad_testkit.targets.connected.environment import ApiOptions, options_of, proxy_of
 from nomad_testkit.targets.connected.members import Member, hidden_servers, members
 from nomad_testkit.targets.connected.writes import WritePolicy
-
-if TYPE_CHECKING:
-    import requests
-
-
-ClientT = TypeVar("ClientT", NomadClient, ConsulClient)
 
 
 @dataclass(frozen=True)
@@ -190,7 +184,7 @@ def _has_peers(consul: ConsulClient) -> bool:
     return False
 
 
-def _first(clients: Sequence[ClientT]) -> ClientT:
+def _first[ClientT: (NomadClient, ConsulClient)](clients: Sequence[ClientT]) -> ClientT:
     """Return the first client whose agent knows a leader, or else answers at all, or else the user's own.
 
     A server that has just started knows no token yet, and a client whose servers are gone can tell nothing.

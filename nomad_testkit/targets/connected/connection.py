@@ -1,7 +1,5 @@
 """What is stored about a connected cluster, in the record of its run."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace

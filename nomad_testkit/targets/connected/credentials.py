@@ -6,8 +6,6 @@ It may if both are true:
 - The address has just shown, without the credential, that it leads to this cluster.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import secrets

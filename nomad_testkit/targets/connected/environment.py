@@ -4,8 +4,6 @@ https://developer.hashicorp.com/nomad/docs/commands#environment-variables
 https://developer.hashicorp.com/consul/commands#environment-variables
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import ssl

@@ -10,8 +10,6 @@ An identity has three kinds of marks:
 This guards against mistakes, such as a reused tunnel. Only TLS guards against an impostor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Any
@@ -61,7 +59,7 @@ def marks(agent: AgentName, kind: str, get: Get, region: str) -> list[str]:
     """Read the marks of one kind; empty if the agent does not show them, or is no agent."""
     try:
         return sorted({mark for mark in _READERS[agent][kind](get, region) if mark and isinstance(mark, str)})
-    except (TypeError, LookupError, AttributeError):
+    except TypeError, LookupError, AttributeError:
         return []
 
 
@@ -80,7 +78,6 @@ def difference(recorded: Identity, agent: AgentName, region: str, *, anonymous: 
 
     `authorized` is used only if the address has a recorded server, and nothing else tells.
     """
-
     read = cache(lambda kind, get: marks(agent, kind, get, region))
 
     def found(kind: str, get: Get = anonymous) -> list[str]:

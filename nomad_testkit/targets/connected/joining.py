@@ -1,11 +1,9 @@
 """Whether a job would join a service of others, and so get a share of its requests."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.services import (
@@ -15,9 +13,7 @@ from nomad_testkit.jobs.services import (
     provider_of,
     services_of,
 )
-
-if TYPE_CHECKING:
-    from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
 Spec = Mapping[str, Any]
 

@@ -1,13 +1,11 @@
 """How to reach one host of a connected cluster: at its own address, or else through the cluster's."""
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 from urllib.parse import urlsplit
 
 from nomad_testkit.agents.access import AccessPath
@@ -16,11 +14,8 @@ from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.agents.inventory import with_port
 from nomad_testkit.errors import AgentApiError, HostError, Lacking, NeedsAccess
-
-if TYPE_CHECKING:
-    from nomad_testkit.targets.connected.apis import ClientT, ClusterApis
-    from nomad_testkit.targets.connected.members import Member
-
+lazy from nomad_testkit.targets.connected.apis import ClusterApis
+lazy from nomad_testkit.targets.connected.members import Member
 
 QUICKLY = 1.0
 """Seconds in which an agent's own address must take a connection; behind a load balancer it never does."""
@@ -101,7 +96,7 @@ class MemberListing:
         create = partial(self._source.consul_at, complete=True, **how)
         return self._client(access, "consul", common, create, SharedConsulClient)
 
-    def _client(
+    def _client[ClientT: (NomadClient, ConsulClient)](
         self,
         access: AccessPath,
         agent: AgentName,

@@ -1,7 +1,5 @@
 """The hosts of a cluster, as its agents know them: Nomad's servers and nodes, and Consul's members."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ The paths are those of the agents' routers (command/agent/http.go in Nomad, agen
 their API docs for the Enterprise editions. They are relative to /v1/, unless they begin with a slash.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from urllib.parse import unquote, urlsplit

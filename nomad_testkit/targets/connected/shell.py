@@ -1,7 +1,5 @@
 """The shells of hosts that this kit did not make: those that the user's `ssh` reaches."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 import subprocess

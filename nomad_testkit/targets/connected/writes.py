@@ -11,13 +11,13 @@ Without `connect --allow-faults`, nothing that others made is changed. Allowed a
 - logins, and Consul sessions of this process.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 from urllib.parse import parse_qs, quote, urlsplit
+
+lazy import requests
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.errors import AgentApiError, WriteRefused
@@ -25,14 +25,10 @@ from nomad_testkit.jobs.owner import SUBMITTED
 from nomad_testkit.jobs.stopping import submission_of
 from nomad_testkit.targets.connected.joining import joined_service
 from nomad_testkit.targets.connected.reads import JOB_CHANGES, api_paths, is_read
-
-if TYPE_CHECKING:
-    import requests
-
-    from nomad_testkit.agents.clients.consul import ConsulClient
-    from nomad_testkit.agents.clients.nomad import NomadClient
-    from nomad_testkit.agents.clients.session import AgentSession
-    from nomad_testkit.targets.connected.connection import Connection
+lazy from nomad_testkit.agents.clients.consul import ConsulClient
+lazy from nomad_testkit.agents.clients.nomad import NomadClient
+lazy from nomad_testkit.agents.clients.session import AgentSession
+lazy from nomad_testkit.targets.connected.connection import Connection
 
 KEY_PREFIX = "nomad-testkit/"
 _HARMLESS = re.compile(r"acl/login|session/renew/.+")
@@ -195,7 +191,7 @@ class WritePolicy:
     def _transaction_objection(self, operations: Any, scope: Mapping[str, str], read: Callable[..., Any]) -> str:
         try:
             steps = [(kind, step["Verb"], step.get("Key")) for row in operations for kind, step in row.items()]
-        except (TypeError, LookupError, AttributeError):
+        except TypeError, LookupError, AttributeError:
             return _ANY_CHANGE
         writes = (step for step in steps if not str(step[1]).startswith(("get", "check")))
         objections = (
@@ -246,7 +242,7 @@ class WritePolicy:
         """Return the services that ``consul`` or ``nomad`` has registered; None if not all of them can be seen."""
         try:
             return self._registered(provider, namespace)
-        except (LookupError, AgentApiError):
+        except LookupError, AgentApiError:
             return None
 
     def _registered(self, provider: str, namespace: str) -> set[str]:
@@ -273,5 +269,5 @@ def _mark_of(namespace: Mapping[str, Any]) -> str | None:
 def _decoded(body: Any) -> Any:
     try:
         return json.loads(body)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None

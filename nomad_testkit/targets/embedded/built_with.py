@@ -1,7 +1,5 @@
 """What the builds of the AMIs on this machine substituted; it holds for every run that boots them."""
 
-from __future__ import annotations
-
 from nomad_testkit.runs.substituted import stored_substitutions
 from nomad_testkit.substitutions import record
 from nomad_testkit.targets.embedded.imported import images_path

@@ -1,7 +1,5 @@
 """How many more hosts fit on this machine, by memory, inotify instances and disk space."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Sequence
@@ -51,7 +49,7 @@ def inotify() -> Capacity | None:
     """Divide the inotify instances that this user may still create (inotify(7)) by those of a host."""
     try:
         most = int(INOTIFY.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     used = inotify_in_use()
     return Capacity(

@@ -1,7 +1,5 @@
 """Notice that a stored AMI has lost files, as when CI's cache is restored in part."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path
@@ -33,7 +31,7 @@ def damage_of(root: Path) -> str:
         return f"the files of {root.parent.name} were not kept, since {why}"
     try:
         files, size = map(int, root.with_name(_CONTENTS).read_text().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     files_now, size_now = _contents(root)
     if files_now >= files and size_now >= size:

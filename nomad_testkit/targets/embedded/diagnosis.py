@@ -1,7 +1,5 @@
 """Why an embedded EC2 fails on a machine that has all packages: its firewall, its cgroups or its file system."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -3,13 +3,10 @@
 Hosts may have no route to the internet, so this machine downloads the packages.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.downloads import base_image
 from nomad_testkit.downloads.architecture import ON_EC2, machine_architecture
@@ -17,10 +14,8 @@ from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 from nomad_testkit.errors import ImageError
 from nomad_testkit.programs import run
 from nomad_testkit.targets.embedded.image_builder import FOLDER, building_layer
-
-if TYPE_CHECKING:
-    from nomad_testkit.downloads.cache import Cache
-    from nomad_testkit.events import Progress
+lazy from nomad_testkit.downloads.cache import Cache
+lazy from nomad_testkit.events import Progress
 
 PACKAGES = ("docker.io", "containernetworking-plugins")
 _SECONDS = 1800.0

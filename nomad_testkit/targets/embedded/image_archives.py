@@ -1,7 +1,5 @@
 """The container images in an archive of `docker save`, in an OCI archive, or in an OCI directory."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import tarfile

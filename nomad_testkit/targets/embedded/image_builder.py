@@ -4,14 +4,11 @@ It is built as an AMI is on AWS: boot an instance, install over SSH, stop, Creat
 for that.
 """
 
-from __future__ import annotations
-
 import hashlib
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.downloads import base_image
 from nomad_testkit.downloads.agents.binary import sha256_of
@@ -21,12 +18,10 @@ from nomad_testkit.ec2.machines.layers import LocalImage, image_id
 from nomad_testkit.modules.bundle import host_scripts
 from nomad_testkit.targets.embedded.resolvers import DEBIAN_12, resolver_layers, without_resolver
 from nomad_testkit.targets.embedded.single_host import await_state, single_host
-
-if TYPE_CHECKING:
-    from nomad_testkit.downloads.agents import Agent
-    from nomad_testkit.downloads.cache import Cache
-    from nomad_testkit.events import Progress
-    from nomad_testkit.ssh import SshConnection
+lazy from nomad_testkit.downloads.agents import Agent
+lazy from nomad_testkit.downloads.cache import Cache
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.ssh import SshConnection
 
 KIND = "nomad-consul-image"
 SECONDS = 20.0

@@ -1,14 +1,12 @@
 """Load container images into an embedded EC2, whose hosts then pull them under their usual names."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit import programs, setup
 from nomad_testkit.ec2.registry.reference import Reference
@@ -20,10 +18,8 @@ from nomad_testkit.errors import ImageError, Lacking, TestkitError, UsageError, 
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.embedded.image_archives import archived_images, opened
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.targets.source import Source
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.targets.source import Source
 
 _ENGINES = ("docker", "podman")
 _DRIVERS = ("docker", "podman", "containerd-driver")

@@ -1,12 +1,9 @@
 """What the embedded EC2 needs of this machine: programs, memory, disk, kernel, and images in the cache."""
 
-from __future__ import annotations
-
 import os
 import platform
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit import programs
 from nomad_testkit.downloads import agents, base_image, prepare
@@ -19,11 +16,9 @@ from nomad_testkit.errors import LATER, MISSING, Requirement
 from nomad_testkit.files.disk_space import free_bytes, nearest_existing
 from nomad_testkit.runs.run import state_path
 from nomad_testkit.targets.embedded import capacity, diagnosis, image_builder
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.settings import Settings
-    from nomad_testkit.targets.base import Capacity
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.settings import Settings
+lazy from nomad_testkit.targets.base import Capacity
 
 _FEW_HOSTS = 9
 """The bundled example has three servers and six clients."""

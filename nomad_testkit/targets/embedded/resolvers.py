@@ -1,7 +1,5 @@
 """How the vendors' AMIs resolve names, as layers for the base image, which by itself only asks the VPC's resolver."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ Hosts write only to their overlays, so no AMI changes another. But they see the 
 gzip refuse a file that has several. So only large files of installed software are shared.
 """
 
-from __future__ import annotations
-
 import filecmp
 import os
 import stat

@@ -1,7 +1,5 @@
 """One host of its own cloud, without a cluster, for building an image."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

@@ -1,9 +1,6 @@
 """Choose the image that answers a lookup of Packer or Terraform, and add it to an embedded EC2."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from nomad_testkit import substitutions
 from nomad_testkit.downloads.cache import Cache
@@ -18,11 +15,9 @@ from nomad_testkit.settings.source_lines import KEY, SourceLine
 from nomad_testkit.targets.embedded import image_builder, imported, resolvers
 from nomad_testkit.targets.embedded.stand_in_image import default_login, mapped_image, stand_in_image
 from nomad_testkit.targets.embedded.vendor_images import disk_image, vendor_image
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.handle import EmbeddedEc2
-    from nomad_testkit.events import Progress
-    from nomad_testkit.settings import Settings
+lazy from nomad_testkit.ec2.handle import EmbeddedEc2
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.settings import Settings
 
 NOT_IN_CATALOGUE = f"it is none of the vendors' AMIs of {catalogue.SUMMARY}"
 BASE_SYSTEM = "debian-12"

@@ -1,7 +1,5 @@
 """The base image, or one of nomad_sources, under the name, owner and login of an AMI that cannot be had."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

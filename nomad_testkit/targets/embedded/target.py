@@ -1,13 +1,11 @@
 """The embedded EC2 as a target: a cloud on this machine, for one session of tests."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 from urllib.parse import urlsplit
 
 from nomad_testkit import setup
@@ -38,12 +36,15 @@ from nomad_testkit.targets.embedded.damage import why_withheld
 from nomad_testkit.targets.embedded.imported import home_of
 from nomad_testkit.targets.embedded.outdated import refuse_outdated
 from nomad_testkit.targets.embedded.stand_in_image import login_of
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
-    from nomad_testkit.examples.example import Example
-    from nomad_testkit.targets.base import Capacity, LaunchRequest
-    from nomad_testkit.targets.network import Instance, Network
+lazy from nomad_testkit.downloads.agents import get_agents, missing_agents
+lazy from nomad_testkit.downloads.agents.mirror import RELEASES, release_mirror
+lazy from nomad_testkit.downloads.source_images.mapping import source_lines
+lazy from nomad_testkit.events import Progress
+lazy from nomad_testkit.examples.example import Example
+lazy from nomad_testkit.targets.base import Capacity, LaunchRequest
+lazy from nomad_testkit.targets.embedded import image_builder
+lazy from nomad_testkit.targets.embedded.docker_image import docker_image
+lazy from nomad_testkit.targets.network import Instance, Network
 
 log = logging.getLogger(__name__)
 
@@ -92,11 +93,6 @@ class EmbeddedTarget(OnEc2):
         Raise PreflightError with everything that this machine lacks, UsageError for an AMI that may not boot here, and
         the errors of building an image.
         """
-        from nomad_testkit.downloads.agents import get_agents
-        from nomad_testkit.downloads.agents.mirror import RELEASES, release_mirror
-        from nomad_testkit.downloads.source_images.mapping import source_lines
-        from nomad_testkit.targets.embedded import image_builder
-
         source_lines(settings)  # an unknown system is refused before anything starts
         cache = Cache()
         if settings.has_internet:
@@ -214,7 +210,6 @@ class EmbeddedTarget(OnEc2):
         return self._with_docker() if example.docker else self.own_image
 
     def _with_docker(self) -> str:
-        from nomad_testkit.targets.embedded.docker_image import docker_image
 
         image = docker_image(Cache(), self.own_image, self._own_layers, region=self.region, progress=self._progress)
         self.ec2.add_image(image)
@@ -346,8 +341,6 @@ def _catch_up(ec2: EmbeddedEc2, stored: Sequence[imported.ImportedImage]) -> Non
 
 def preflight(settings: Settings, cache: Cache) -> list[Requirement]:
     """List everything that this machine lacks to run the embedded EC2 with these settings."""
-    from nomad_testkit.downloads.agents import missing_agents
-
     folder = diagnosis.cache_folder(cache.root)
     missing = [*ec2_handle.preflight(egress=settings.has_internet), *([folder] if folder.state == MISSING else [])]
     if not os.access(nearest_existing(cache.root), os.X_OK):  # as root's is; the other checks read it

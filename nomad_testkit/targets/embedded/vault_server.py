@@ -1,7 +1,5 @@
 """A Vault dev server in the network of an embedded EC2, where only its hosts and this machine's callers reach it."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets
@@ -12,7 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
 from nomad_testkit.ec2.vpc.network import API_ADDRESS
@@ -21,10 +19,8 @@ from nomad_testkit.files.locks import FileLock
 from nomad_testkit.redaction import redact, remember
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.wait import Broken, Deadline, Ok, pending_on, wait_until
-
-if TYPE_CHECKING:
-    from nomad_testkit.ec2.handle import EmbeddedEc2
-    from nomad_testkit.targets.source import Source
+lazy from nomad_testkit.ec2.handle import EmbeddedEc2
+lazy from nomad_testkit.targets.source import Source
 
 PORT = 8200
 ADDRESS = f"http://{API_ADDRESS}:{PORT}"

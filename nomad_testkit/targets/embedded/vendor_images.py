@@ -1,13 +1,10 @@
 """Download a vendor's image or a disk of nomad_sources when a lookup asks for it, and store it as `ami import` does."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit import setup
 from nomad_testkit.downloads.architecture import machine_architecture
@@ -22,9 +19,7 @@ from nomad_testkit.settings import NO_DOWNLOADS
 from nomad_testkit.settings.source_lines import KEY, SourceLine
 from nomad_testkit.targets.embedded import imported
 from nomad_testkit.targets.embedded.imported import ImportedImage
-
-if TYPE_CHECKING:
-    from nomad_testkit.events import Progress
+lazy from nomad_testkit.events import Progress
 
 _KEPT = 2
 """How many of the latest builds of a release stay: another run may just have chosen the one before the newest."""

@@ -1,14 +1,13 @@
 """SSH that finds its own route and user, and sends a key to a host that has none."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy import paramiko
 
 from nomad_testkit.ec2 import cloud_network
 from nomad_testkit.errors import HostError, TestkitError
@@ -18,12 +17,8 @@ from nomad_testkit.ssh.keys import OPENSSH_OPTIONS
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, code_of, describe_error
 from nomad_testkit.targets.connected.shell import OpenSsh
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
-
-if TYPE_CHECKING:
-    import paramiko
-
-    from nomad_testkit.targets.login.description import Login
-    from nomad_testkit.targets.network import Instance
+lazy from nomad_testkit.targets.login.description import Login
+lazy from nomad_testkit.targets.network import Instance
 
 USUAL_USERS = ("admin", "ubuntu", "ec2-user", "rocky", "centos", "fedora", "core")
 """The default users of AMIs (EC2 User Guide, "Default usernames")."""

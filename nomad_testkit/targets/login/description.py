@@ -1,15 +1,14 @@
 """How to log in to the hosts of a run; stored with the run's secrets."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from nomad_testkit.targets.base import Target
+lazy from nomad_testkit import targets
+lazy from nomad_testkit.targets import as_target
+lazy from nomad_testkit.targets.base import Target
 
 
 @dataclass(frozen=True)
@@ -51,12 +50,10 @@ class Login:
     @contextmanager
     def api(self) -> Iterator[Target]:
         """Yield the target. Raise TestkitError if it cannot be attached to."""
-        from nomad_testkit.targets import as_target, attach_target
-
         if self.opened is not None:
             yield self.opened
             return
-        with attach_target(self.target, any_release=True) as target:
+        with targets.attach_target(self.target, any_release=True) as target:
             yield as_target(target)
 
 

@@ -67,21 +67,21 @@ class World:
         made.nomad.get.side_effect = refusal(404)
         return made
 
-    def having(self, **attributes: Any) -> "World":
+    def having(self, **attributes: Any) -> World:
         """Change attributes of the client, or with ``cluster__`` in front those of the cluster; ``__`` is a dot."""
         for name, value in attributes.items():
             owner = self.cluster if name.startswith("cluster__") else self.client
             owner.configure_mock(**{name.removeprefix("cluster__").replace("__", "."): value})
         return self
 
-    def answering(self, answers: dict[str, Any]) -> "World":
+    def answering(self, answers: dict[str, Any]) -> World:
         """Let the hosts' shells answer some commands otherwise."""
         sound = dict(self.answers)
         self.answers.clear()
         self.answers.update(answers | {part: answer for part, answer in sound.items() if part not in answers})
         return self
 
-    def faking(self, module: Any, **names: Any) -> "World":
+    def faking(self, module: Any, **names: Any) -> World:
         self.fakes[module] = self.fakes.get(module, {}) | names
         return self
 
@@ -207,7 +207,7 @@ def drain() -> Cases:
 class Restarting(World):
     """`at_kill` is called with the world when Nomad is killed on the client."""
 
-    def __init__(self, at_kill: Callable[["Restarting"], object] = id, **defects: Any) -> None:
+    def __init__(self, at_kill: Callable[[Restarting], object] = id, **defects: Any) -> None:
         super().__init__(**defects)
         self.response: Any = Ok(None)
         self.possessions = {"the driver exec"}

@@ -100,7 +100,7 @@ class Watched:
         job.nomad.node = lambda _: {"Attributes": {}, "Meta": self.facts["meta"]}
         self.proof = proofs.Proof(stub(), job, SETTLE, before)
 
-    def look(self, after: float = 0, **changes: Any) -> "Watched":
+    def look(self, after: float = 0, **changes: Any) -> Watched:
         self.now += after
         facts = self.facts = self.facts | changes
         home = host(run=shell({"": facts["own"]}), addresses={"172.31.0.5"})
@@ -126,7 +126,7 @@ class Watched:
             self.proof.look(self.now, lambda: rules)
         return self
 
-    def settled(self, **changes: Any) -> "Watched":
+    def settled(self, **changes: Any) -> Watched:
         """Look until the settling time is over, and once more for the pages."""
         return self.look(**changes).look(SETTLE).look(1)
 

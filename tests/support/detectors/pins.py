@@ -55,7 +55,7 @@ def add_pins(module: str, *, is_released: bool = False) -> int:
             if any(map(stores_sentence, failures)) and not is_released:
                 raise SystemExit(f"{module}.{family}: {case!r} would store its sentence.\n{_GIVE_A_KEY}")
             new += [Accepted(one.id, one.values, family, subject=one.subject, example=case) for one in failures]
-    with (FOLDER / f"{module}.toml").open("a", encoding="utf-8") as file:
+    with (FOLDER / f"{module}.toml").open("a") as file:
         file.writelines(f"{as_toml(one)}\n" for one in new)
     return len(new)
 

@@ -1,7 +1,5 @@
 """What differs between any two builds is left out, and nothing else."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import replace
 from pathlib import Path

@@ -67,7 +67,7 @@ def test_no_rule_raises(recording: str) -> None:
 
 @pytest.mark.parametrize("recording", NAMES)
 def test_a_recording_has_no_secret(recording: str) -> None:
-    text = (FOLDER / f"{recording}.json").read_text(encoding="utf-8")
+    text = (FOLDER / f"{recording}.json").read_text()
     assert hide_known(text) == text
 
 

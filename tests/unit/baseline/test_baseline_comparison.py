@@ -12,7 +12,8 @@ from nomad_testkit.baseline.acceptance import Acceptance
 from nomad_testkit.baseline.comparison import compare, has_finding
 from nomad_testkit.baseline.difference import lines, require_no_loss
 from nomad_testkit.baseline.merging import HostFacts, as_group
-from nomad_testkit.baseline.record import AT_TIMES, MASKED, VARIES, Group, Record, read_record, write_record
+from nomad_testkit.baseline.record import AT_TIMES, MASKED, VARIES, Group, Record
+from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.baseline.sources.agents import configuration
 from nomad_testkit.baseline.sources.findings import facts_of, not_checked
 from nomad_testkit.baseline.sources.host import ANYWHERE, INHERITED
@@ -283,8 +284,6 @@ def test_a_loss_on_some_hosts_names_them(section: str, had: Any, has: Any, is_lo
 )
 def test_a_renamed_unit_or_a_masked_timer_is_no_loss(units: Any, definitions: Any, expected: str) -> None:
     assert outcome(of_hosts({"units": {"a": True}}, a="1f"), of_hosts({"units": units}, **definitions)) == expected
-
-
 
 
 def test_two_lost_groups_need_two_acceptances() -> None:

@@ -1,7 +1,5 @@
 """What the cloud grants is compared by its effect."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import cache
 from types import SimpleNamespace

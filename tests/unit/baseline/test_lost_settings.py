@@ -1,7 +1,5 @@
 """What the team had set for an agent or a unit, and is now empty or back at its default, is one loss."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The team's programs, settings and timers."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -50,7 +50,7 @@ def test_text_has_each_finding_and_counts_the_rest(project: Path) -> None:
 
 def test_the_verdict_ends_with_the_substitutions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("nomad_testkit.substitutions._collecting", {})  # or this session would report it
-    monkeypatch.setattr("nomad_testkit.runs.substituted.stored_substitutions", lambda folder: ["swapon /swapfile"])
+    monkeypatch.setattr("nomad_testkit.cli.audit.stored_substitutions", lambda folder: ["swapon /swapfile"])
     assert call("audit").stdout.splitlines()[-1] == "  - swapon /swapfile"
     assert json_answer("audit", exits=1)["substitutions"] == ["swapon /swapfile"]
 

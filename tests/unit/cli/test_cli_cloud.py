@@ -31,7 +31,11 @@ def test_it_names_everything_that_ends_with_it(tmp_path: Path, monkeypatch: pyte
             "warden_pid": 1,
         }
         ec2: Any = SimpleNamespace(
-            client=lab.client, is_outdated=False, region=lab.region, credentials=AccessKey("AKIAIOSFODNN7EXAMPLE", "nobodys"), **facts
+            client=lab.client,
+            is_outdated=False,
+            region=lab.region,
+            credentials=AccessKey("AKIAIOSFODNN7EXAMPLE", "nobodys"),
+            **facts,
         )
         assert contents(ec2) == "nothing"
         instance = lab.running()

@@ -171,7 +171,11 @@ def test_the_next_night_finds_the_old_night_or_the_new_one_whole(
         with pytest.raises(Killed):
             steps.run_night(Request(settings={"target": "aws"}), print)
     night = nights.night(True)
-    assert (night["from_amis"].get("default") != old, not night["changes"], nights.recorded) == (is_committed, is_committed, [])
+    assert (night["from_amis"].get("default") != old, not night["changes"], nights.recorded) == (
+        is_committed,
+        is_committed,
+        [],
+    )
 
 
 def test_ctrl_c_during_the_commit_leaves_a_green_night(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -90,7 +90,7 @@ def test_a_var_file_for_each_role_is_a_build_for_each(names, builds):
     files = {f"p/{name}.pkrvars.hcl": f'team = "{name}"' for name in names} | {"p/common.pkrvars.hcl": "size = 2"}
     init(files | {"p/a.pkr.hcl": PACKER + VARIABLES, "t/main.tf": "".join(map(lookup.format, names))})
     line = "{} ./p/a.pkr.hcl var_file=./p/common.pkrvars.hcl var_file=./p/{}.pkrvars.hcl"
-    assert setting("builds") == list(map(line.format, builds, names))
+    assert setting("builds") == list(map(line.format, builds, names, strict=False))
 
 
 def reads(backend, config, name="below", output="subnet"):

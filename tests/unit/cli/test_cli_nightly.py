@@ -21,7 +21,7 @@ from moto_account import snapshots
 
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.recipe import Recipe
-from nomad_testkit.baseline.record import read_record
+from nomad_testkit.baseline.record_files import read_record
 from nomad_testkit.ec2.machines.qemu import accelerator
 from nomad_testkit.errors import DeployError, ExampleError, PackerError
 from nomad_testkit.nightly import preflight, steps
@@ -608,7 +608,11 @@ def test_a_night_whose_old_ami_cannot_be_recorded_is_red_until_that_is_accepted(
     (failure,) = json_answer("nightly", "--target", "aws", exits=1)["failures"]
     assert f"no baseline to be compared with: {old} could not be recorded: no leader" in failure["cause"]
     accepted = nights.night(True, "--accept-losses")
-    assert (accepted["from_amis"].get("default"), accepted["releasable"], nights.night(True)["not_compared"]) == (old, True, [])
+    assert (accepted["from_amis"].get("default"), accepted["releasable"], nights.night(True)["not_compared"]) == (
+        old,
+        True,
+        [],
+    )
 
 
 def test_the_repositorys_baseline_is_written_only_by_a_green_night_that_differs(nights: Nights) -> None:

@@ -699,7 +699,11 @@ def test_reverting_what_made_the_nights_red_needs_no_acceptance(nights, bad):
     nights.lost()
     on_main({"infra/boot.sh": "a later commit"})
     answer = review(revert)
-    assert (answer["review"]["revert"], answer["from_amis"].get("default"), nights.old_user_data) == (True, good["ami"], ["first"])
+    assert (answer["review"]["revert"], answer["from_amis"].get("default"), nights.old_user_data) == (
+        True,
+        good["ami"],
+        ["first"],
+    )
     assert not review({"infra/boot.sh": "more than a revert"}, exits=1)["review"]["revert"]
 
 

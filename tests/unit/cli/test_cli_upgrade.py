@@ -1,7 +1,5 @@
 """A night keeps its configuration with its AMI, and compares both with the last good ones."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -24,7 +24,11 @@ from nomad_testkit.errors import AgentSourceError
 
 def write_certificates(folder: Path) -> tuple[Path, Path]:
     """Return the files of a CA whose basic constraints are not critical, and of a server with its key."""
-    ca_key, key, now = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
+    ca_key, key, now = (
+        ec.generate_private_key(ec.SECP256R1()),
+        ec.generate_private_key(ec.SECP256R1()),
+        datetime.now(UTC),
+    )
 
     def certificate(name: str, own: ec.EllipticCurvePrivateKey, extension: x509.ExtensionType) -> bytes:
         issuer, subject = (x509.Name.from_rfc4514_string(f"CN={one}") for one in ("company", name))
@@ -34,7 +38,9 @@ def write_certificates(folder: Path) -> tuple[Path, Path]:
         return signed.public_bytes(serialization.Encoding.PEM)
 
     names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
-    secret = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    secret = key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
     (folder / "ca.pem").write_bytes(certificate("company", ca_key, x509.BasicConstraints(ca=True, path_length=None)))
     (folder / "site.pem").write_bytes(secret + certificate("site", key, names))
     return folder / "ca.pem", folder / "site.pem"

@@ -1,7 +1,5 @@
 """What tests of the embedded EC2 share: a cloud's API on fake machines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

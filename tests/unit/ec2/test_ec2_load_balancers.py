@@ -1,7 +1,5 @@
 """The API of load balancers and Route 53, with a fake in place of HAProxy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any, cast

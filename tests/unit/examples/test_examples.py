@@ -229,7 +229,7 @@ def test_a_byte_order_mark_is_no_part_of_the_file(folder: Path) -> None:
 
 def with_group(folder: Path, name: str) -> Example:
     text = TOML.replace("groups.servers", f'groups."{name}"').replace('"servers"', f'"{name}"')
-    (folder / "example.toml").write_text(text, encoding="utf-8")
+    (folder / "example.toml").write_text(text)
     return Example.load(folder)
 
 
@@ -300,7 +300,7 @@ def test_the_readme_tells_every_variable_with_its_default(name: str) -> None:
 
 def test_no_agent_looks_for_newer_versions() -> None:
     """Without internet access, each of them would log that again and again."""
-    scripts = [path.read_text(encoding="utf-8") for path in examples_dir().glob("*/user-data-*.sh")]
+    scripts = [path.read_text() for path in examples_dir().glob("*/user-data-*.sh")]
     starts = [start for script in scripts for start in re.findall(r"/run-\w+ (?:\\\n|.)*", script)]
     assert len(starts) >= 12
     assert [start for start in starts if "--environment CHECKPOINT_DISABLE=1" not in start] == []

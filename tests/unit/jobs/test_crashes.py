@@ -1,7 +1,5 @@
 """Which ends of a task count as a crash, and when; tests/colocated/test_crashing_jobs.py has real ones."""
 
-from __future__ import annotations
-
 import copy
 import logging
 import math

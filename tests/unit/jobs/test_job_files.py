@@ -152,13 +152,13 @@ def test_hcl_is_left_to_nomad_in_both_of_its_syntaxes() -> None:
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
     (tmp_path / "conf").mkdir()
-    (tmp_path / "conf" / "a.txt").write_text('${x} "q"\n', encoding="utf-8")
+    (tmp_path / "conf" / "a.txt").write_text('${x} "q"\n')
     (tmp_path / "conf" / "b.txt").write_bytes(b"\xff")
     return tmp_path
 
 
 def test_files_are_looked_for_beside_the_job(folder: Path) -> None:
-    (folder / "x.hcl").write_text('a = file("conf/a.txt")\n', encoding="utf-8")
+    (folder / "x.hcl").write_text('a = file("conf/a.txt")\n')
     assert inline_files(read_source(folder / "x.hcl")) == 'a = "$${x} \\"q\\"\\n"\n'
 
 
@@ -270,7 +270,7 @@ def test_a_text_that_is_no_expression_is_told(value: str) -> None:
 @pytest.mark.parametrize("name", ["in_a_comment", "in_another", "in_a_heredoc", "tga"])
 def test_only_what_is_declared_counts(name: str, tmp_path: Path) -> None:
     file = tmp_path / "vars.hcl"
-    file.write_text(f'{name} = "x"\n', encoding="utf-8")
+    file.write_text(f'{name} = "x"\n')
     with pytest.raises(UsageError, match=f"but not {name}"):
         text_of({name: "x"})
     with pytest.raises(UsageError, match=rf"vars\.hcl for it: .* but not {name}"):
@@ -282,8 +282,8 @@ def test_only_what_is_declared_counts(name: str, tmp_path: Path) -> None:
 
 def test_options_win_over_files_the_last_over_the_first_and_these_over_the_environment(tmp_path: Path) -> None:
     first, last = tmp_path / "first.hcl", tmp_path / "last.json"
-    first.write_text('tag = "first" # or not\nnumber = 1\nzones = [\n  "a",\n]', encoding="utf-8")
-    last.write_text('{"tag": "last ${x}", "short": "s"}', encoding="utf-8")
+    first.write_text('tag = "first" # or not\nnumber = 1\nzones = [\n  "a",\n]')
+    last.write_text('{"tag": "last ${x}", "short": "s"}')
     environ = {"NOMAD_VAR_number": "9", "NOMAD_VAR_any": "environment", "NOMAD_VAR_short": "environment"}
     lines = text_of({"zones": ["b"]}, [first, last], environ)
     assert sorted(lines.splitlines()) == [
@@ -305,6 +305,6 @@ def test_options_win_over_files_the_last_over_the_first_and_these_over_the_envir
 )
 def test_a_variables_file_that_is_none(tmp_path: Path, text: str, reason: str) -> None:
     file = tmp_path / "vars.hcl"
-    file.write_text(text, encoding="utf-8")
+    file.write_text(text)
     with pytest.raises(UsageError, match=f"{file}.*{reason}"):
         text_of({}, [file])

@@ -40,7 +40,7 @@ def with_template(text: str, **template: str) -> dict[str, Any]:
 def test_each_read_has_the_line_that_provides_it(spec: dict[str, Any], lines: list[str]) -> None:
     remedies = [datum.remedy for datum in data_read_by(spec)]
     assert len(remedies) == len(lines)
-    assert all(map(str.endswith, remedies, lines)), remedies
+    assert all(map(str.endswith, remedies, lines, strict=False)), remedies
 
 
 def test_an_event_names_a_path_that_the_template_computes() -> None:

@@ -1,7 +1,5 @@
 """Jobs: where their text comes from, what makes them a test's own, and that they are always stopped."""
 
-from __future__ import annotations
-
 import copy
 import re
 from collections.abc import Mapping
@@ -127,7 +125,7 @@ def test_a_users_own_file_comes_before_a_bundled_one(tmp_path: Path, monkeypatch
     found = read_source("batch.nomad.hcl")
     assert Path(found.label) == fixtures_dir() / "jobs" / "batch.nomad.hcl"
     assert 'job "batch"' in found.text
-    Path("batch.nomad.hcl").write_text("mine", encoding="utf-8")
+    Path("batch.nomad.hcl").write_text("mine")
     assert read_source("batch.nomad.hcl") == JobSource("batch.nomad.hcl", "mine", Path())
     with pytest.raises(UsageError, match=r"no job file none\.hcl: expected a file at .*none\.hcl or .*fixtures.*none"):
         read_source("none.hcl")

@@ -1,7 +1,5 @@
 """What an update submits; tests/shared_clusters/test_job_verbs.py runs real ones."""
 
-from __future__ import annotations
-
 import copy
 import json
 import traceback

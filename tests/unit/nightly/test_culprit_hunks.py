@@ -1,7 +1,5 @@
 """Hunks, their mixes, and the search over them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

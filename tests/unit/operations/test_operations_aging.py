@@ -1,7 +1,5 @@
 """What `aged` decides without a cluster: its snapshots, its verdicts, and the warning of skipped versions."""
 
-from __future__ import annotations
-
 import gzip
 import warnings
 from itertools import count

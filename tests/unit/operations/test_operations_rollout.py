@@ -1,7 +1,5 @@
 """A rollout against the embedded EC2's API on fake machines; agents that would be asked are left out."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterator
 from dataclasses import replace

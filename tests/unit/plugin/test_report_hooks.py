@@ -1,7 +1,5 @@
 """The report of a run: with and without workers, failed and interrupted."""
 
-from __future__ import annotations
-
 import html
 import re
 import xml.etree.ElementTree as ET

@@ -1,7 +1,5 @@
 """The report's page: valid, self-contained and escaped HTML with the facts of the run."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -12,7 +12,8 @@ import pytest
 
 from nomad_testkit.audit.result import Entry
 from nomad_testkit.baseline.difference import Difference
-from nomad_testkit.baseline.record import ROLE, SUITES, Group, Record, Value, write_record
+from nomad_testkit.baseline.record import ROLE, SUITES, Group, Record, Value
+from nomad_testkit.baseline.record_files import write_record
 from nomad_testkit.baseline.sources.findings import finding_result
 from nomad_testkit.baseline.views.network import compare_ports
 from nomad_testkit.baseline.views.permissions import compare_roles

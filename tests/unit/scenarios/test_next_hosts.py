@@ -1,7 +1,5 @@
 """Which upgrades keep a group from launching the host of a fresh deployment."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock

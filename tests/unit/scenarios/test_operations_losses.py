@@ -1,7 +1,5 @@
 """The verdict on a rollout, from what the agents answer before and after it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 

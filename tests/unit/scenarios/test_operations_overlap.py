@@ -1,7 +1,5 @@
 """What a rehearsal does at the same time, and what has to wait for the jobs' first proof."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

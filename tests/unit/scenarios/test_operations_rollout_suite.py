@@ -1,7 +1,5 @@
 """The bundled test of a rollout, without a cluster: when it runs, and what its failure includes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace

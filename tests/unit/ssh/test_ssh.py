@@ -1,7 +1,5 @@
 """SshConnection against a real SSH server in this process, whose commands run in this machine's shell."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os
@@ -94,7 +92,7 @@ class Server:
             self.transports.append(transport)
             try:
                 transport.start_server(server=Session(self))
-            except (paramiko.SSHException, EOFError, OSError):
+            except paramiko.SSHException, EOFError, OSError:
                 transport.close()
 
     def stop(self) -> None:

@@ -81,7 +81,7 @@ def _agent() -> Iterator[ScriptedAgent]:
         yield agent
 
 
-def connected(agent: ScriptedAgent, *, consul: bool = True) -> "closing[ConnectedSource]":
+def connected(agent: ScriptedAgent, *, consul: bool = True) -> closing[ConnectedSource]:
     return closing(ConnectedSource(Connection("prod", agent.url, agent.url if consul else None, "eu", "dev")))
 
 

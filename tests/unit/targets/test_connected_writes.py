@@ -97,7 +97,7 @@ def _agent() -> Iterator[ScriptedAgent]:
         yield agent
 
 
-def connected(agent: ScriptedAgent, **how: Any) -> "closing[ConnectedSource]":
+def connected(agent: ScriptedAgent, **how: Any) -> closing[ConnectedSource]:
     return closing(ConnectedSource(Connection("prod", agent.url, agent.url, "eu", "dev", **how)))
 
 

@@ -18,14 +18,14 @@ from nomad_testkit.ec2.handle import EmbeddedEc2
 from nomad_testkit.errors import DeployError, PreflightError
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import open_target
-from nomad_testkit.targets.embedded import capacity, image_builder, imported
+from nomad_testkit.targets.embedded import capacity, image_builder
 from nomad_testkit.targets.embedded.target import EmbeddedTarget, preflight
 
 
 @pytest.fixture(autouse=True)
 def _agents_can_be_had(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without Go, the search for them would ask the release site and conda-forge."""
-    monkeypatch.setattr("nomad_testkit.downloads.agents.missing_agents", lambda *_, **__: [])
+    monkeypatch.setattr("nomad_testkit.targets.embedded.target.missing_agents", lambda *_, **__: [])
 
 
 def test_all_that_is_missing_is_listed_with_its_remedy(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -167,7 +167,7 @@ def test_an_unknown_ami_is_explained() -> None:
 
 
 def test_options_that_the_cloud_of_an_earlier_build_cannot_take_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(imported, "home_of", lambda ami: {"name": "embedded"})
+    monkeypatch.setattr("nomad_testkit.targets.home_of", lambda ami: {"name": "embedded"})
     said: list[str] = []
     options = {"nomad_ami": AMI, "nomad_machine_ports": "5000", "nomad_egress": "true"}
     open_target(Settings.load(options=options, environ={}), progress=said.append)

@@ -1,7 +1,5 @@
 """Read /etc/fstab (fstab(5))."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Which kernel an image's GRUB starts, and which one it is meant to."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Keep what a vendor's disk has besides its root: partition table, boot code, EFI partition, UUIDs and labels."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 An import stores them in the image's /dev. They so stay with every AMI that is built from it, and no host sees them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Intercept a host's system calls for resource limits and swap (seccomp_unotify(2)), whichever program makes them."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -3,8 +3,6 @@
 libfuse mounts only in the namespace of its own process, and its bindings would need it on every machine.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os
@@ -92,7 +90,7 @@ class FileSystem:
         """Answer one request. Raises OSError once the mount is gone."""
         try:
             request = os.read(self.device, 4 * _PAGE)
-        except (BlockingIOError, FileNotFoundError):  # its process was killed
+        except BlockingIOError, FileNotFoundError:  # its process was killed
             return
         _, operation, unique, node, user, _, pid = _HEAD.unpack_from(request)
         if operation in _UNANSWERED:

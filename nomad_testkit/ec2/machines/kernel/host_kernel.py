@@ -1,7 +1,5 @@
 """The simulated parts of one host's kernel, from boot to boot."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import logging
@@ -12,7 +10,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cache, partial
 from pathlib import Path
-from typing import TypeVar
 
 from nomad_testkit.ec2.machines.host_mounts import on_host, show_files
 from nomad_testkit.ec2.machines.image_root import ImageRoot
@@ -30,7 +27,6 @@ from nomad_testkit.programs import run
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _SYS, _SYS_MODULE, _SWAPS = Path("/sys"), Path("/sys/module"), "/proc/swaps"
 _IN_SYS = {Path("/sys/kernel/mm"): HUGE_PAGES, Path("/sys/devices/system/clocksource"): {}}
@@ -59,7 +55,7 @@ class HostKernel:
         finally:
             self._shown.set()
 
-    def intercepted(self, spawn: Callable[[], T]) -> T:
+    def intercepted[T](self, spawn: Callable[[], T]) -> T:
         """Call `spawn` so that the process that it starts, and all of the host, has simulated limits and swap."""
         handle = partial(self._handle, Limits(self._base, lambda: self._most_files, self._record))
 

@@ -3,8 +3,6 @@
 A network namespace hides them or makes them read-only, or this machine's kernel was built without them.
 """
 
-from __future__ import annotations
-
 _NEIGHBOURS = (
     "anycast_delay=100 app_solicit=0 base_reachable_time=30 base_reachable_time_ms=30000 delay_first_probe_time=5 "
     "gc_interval=30 gc_stale_time=60 gc_thresh1=128 gc_thresh2=512 gc_thresh3=1024 interval_probe_time_ms=5000 "

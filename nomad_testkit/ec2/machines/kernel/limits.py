@@ -1,7 +1,5 @@
 """Resource limits beyond the hard limit, which root can raise on EC2, but not in a user namespace."""
 
-from __future__ import annotations
-
 import resource
 import struct
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The modules of the kernel in a host's image, and /sys/module, through which the host's modprobe loads them."""
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """What was only simulated on a host."""
 
-from __future__ import annotations
-
 import threading
 
 SYSCTLS, SYS_FILES, LIMITS, SWAP = "sysctls", "files in /sys", "limits", "swap"

@@ -1,7 +1,5 @@
 """The settings in /proc/sys and /sys as a host sees them: the machine's values, until the host writes its own."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

@@ -1,7 +1,5 @@
 """Tell the tuning that every host of a distribution does from the user's, which alone is worth reporting."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Swap files, which a host checks and lists as a kernel would, and never uses."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

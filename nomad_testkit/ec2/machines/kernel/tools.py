@@ -1,7 +1,5 @@
 """The scripts that stand in for modprobe, lsmod, udevadm and a mount of huge pages on a host; no image gets them."""
 
-from __future__ import annotations
-
 from nomad_testkit.ec2.machines.image_root import ImageRoot
 from nomad_testkit.ec2.machines.kernel.modules import REQUESTS
 from nomad_testkit.files.scripts import script

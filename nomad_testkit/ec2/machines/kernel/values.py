@@ -1,7 +1,5 @@
 """Which values a kernel accepts for a setting, judged by the form of its present value."""
 
-from __future__ import annotations
-
 import errno
 import re
 

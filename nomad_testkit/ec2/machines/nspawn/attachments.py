@@ -1,7 +1,5 @@
 """The volumes and network interfaces of a container, from boot to boot."""
 
-from __future__ import annotations
-
 import contextlib
 import threading
 from collections.abc import Iterator
@@ -16,7 +14,7 @@ def unless_ended(init: int) -> Iterator[None]:
     """Ignore errors of the block if the host whose init has this pid has ended: it tries again when it boots."""
     try:
         yield
-    except (OSError, TestkitError):
+    except OSError, TestkitError:
         if Path(f"/proc/{init}/ns/mnt").exists():
             raise
 

@@ -1,7 +1,5 @@
 """Let a container install kernels and GRUB as an instance on EC2 does, and keep the stand-ins out of its images."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

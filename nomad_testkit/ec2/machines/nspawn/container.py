@@ -1,7 +1,5 @@
 """Start a host in a container of systemd-nspawn."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

@@ -1,7 +1,5 @@
 """One host as a container: its overlay, its simulated kernel, and the signals to its init."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

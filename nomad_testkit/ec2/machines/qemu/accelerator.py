@@ -1,7 +1,5 @@
 """Whether guests run on this machine's processor (KVM), or on one that QEMU emulates."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -1,7 +1,5 @@
 """What the cloud adds to the disk of a virtual machine. All else is the AMI's own."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 

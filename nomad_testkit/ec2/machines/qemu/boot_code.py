@@ -1,7 +1,5 @@
 """The code that the firmware starts: the vendor's, that of a build's grub-install, or else the image's own GRUB."""
 
-from __future__ import annotations
-
 import struct
 import tempfile
 from pathlib import Path

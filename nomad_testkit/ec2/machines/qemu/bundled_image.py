@@ -4,8 +4,6 @@ That image stands in for Debian's cloud image, which mounts its partitions, load
 The tuning is the embedded EC2's and not the AMI's, so it must neither hide nor cause a defect.
 """
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.ec2.machines.disk import fstab

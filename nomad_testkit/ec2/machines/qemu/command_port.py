@@ -1,7 +1,5 @@
 """The cloud's end of the serial port on which a virtual machine runs scripts; command_port.sh is the other."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import contextlib

@@ -1,7 +1,5 @@
 """Make the disks of a virtual machine from the directories of an image and of its volumes."""
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

@@ -1,7 +1,5 @@
 """Write directories into disk files as file systems, without mounting those."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """One host as a virtual machine: its disks, its QEMU process, and its power button."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

@@ -1,7 +1,5 @@
 """QEMU's arguments for the hardware of a Nitro instance, as far as QEMU has it."""
 
-from __future__ import annotations
-
 import hashlib
 import uuid
 from dataclasses import dataclass

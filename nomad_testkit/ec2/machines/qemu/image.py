@@ -1,7 +1,5 @@
 """The files of an image as one tree, and what they tell about its boot."""
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ It runs as a user of its own without capabilities, in empty network and IPC name
 Its disks and network interfaces are descriptors that the cloud has opened.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """QEMU's process during one boot."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The link of a virtual machine. It has the name of a container's, so the cloud's rules and services apply to it."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

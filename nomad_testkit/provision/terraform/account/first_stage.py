@@ -1,7 +1,5 @@
 """The setting `apply_first`: what a team applies with ``-target`` before the rest of its configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

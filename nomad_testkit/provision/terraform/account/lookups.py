@@ -3,8 +3,6 @@
 An embedded EC2 starts empty, so each has to come from the set-up configuration, or from an earlier stage of the apply.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """The root modules whose states an example reads, in the order in which they are applied."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Find the `terraform_remote_state` of a configuration, and answer each in a run's copy from a lower root's outputs."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """For each kind of lookup, the Terraform resources that satisfy it, as text to paste."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

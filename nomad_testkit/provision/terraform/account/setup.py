@@ -4,8 +4,6 @@ Their names are fixed, so the runs of one embedded EC2 share them. Each run has 
 which it hands on at its end. They thus always lie in the directory of a run, where `down` and `sweep` find them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The set-up configuration as an example, which gets the same checks and guards as the cluster's."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from nomad_testkit.errors import ExampleError, SettingsError, errors_as

@@ -3,8 +3,6 @@
 Each gets the very id that the configuration has. So no file has to change, and a policy that spells the id out fits.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from contextlib import suppress
@@ -17,6 +15,7 @@ from nomad_testkit.provision.terraform.config.origins import origins, parts
 from nomad_testkit.provision.terraform.variables.values import Values
 from nomad_testkit.redaction import redact
 from nomad_testkit.targets.base import Target
+lazy from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 _ID = re.compile(r"(?:/hostedzone/)?(Z[A-Z0-9]{1,31})")
 _DOMAIN = re.compile(r"(?:^|\.)([a-z0-9-]+\.[a-z]{2,})\.?$")
@@ -29,8 +28,6 @@ def is_zone_id(text: str) -> bool:
 
 def provide_zones(values: Values, target: Target) -> list[str]:
     """Create the zones that an embedded EC2 does not have, and return a substitution for each stand-in."""
-    from nomad_testkit.targets.embedded.target import EmbeddedTarget
-
     if not isinstance(target, EmbeddedTarget):
         return []
     lines = []

@@ -3,8 +3,6 @@
 The copy gets override files, so this works alike on both targets, whatever names and tags the AMIs have.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -4,8 +4,6 @@ The setting `ami_for` decides first. Then a lookup gets the AMI that it would fi
 in the template. Then the words in the names decide. A resource follows its variable or lookup, if that has an AMI.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

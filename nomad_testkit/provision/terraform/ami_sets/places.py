@@ -1,7 +1,5 @@
 """List the places of a configuration that take an AMI, with each instance of `count` and `for_each` by itself."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """The words in names that tell a role."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """What is lost when a resource is destroyed. A type that is not listed here counts as holding data."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from fnmatch import fnmatch
 from typing import Any

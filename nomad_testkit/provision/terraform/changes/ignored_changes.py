@@ -1,7 +1,5 @@
 """What `ignore_changes` keeps from the hosts that a group launches. A fresh deployment ignores nothing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Whether a later change of a configuration would reach the hosts that its groups launch. Nothing here does I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

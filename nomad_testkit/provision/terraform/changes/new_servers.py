@@ -1,7 +1,5 @@
 """Follow whether the servers that an apply launches become members, and explain one that never does."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Collection, Iterator, Sequence

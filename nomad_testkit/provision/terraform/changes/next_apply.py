@@ -4,8 +4,6 @@ Each apply has its own copy of the configuration. The copy takes over the state 
 refusal changes nothing, and `down` always finds a copy that has been planned.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import shutil

@@ -1,7 +1,5 @@
 """Judge the plan from one version of a configuration to the next. Nothing here does I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace

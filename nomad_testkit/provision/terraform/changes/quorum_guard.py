@@ -1,7 +1,5 @@
 """Find out from a plan whether its apply would take down so many servers at once that the others have no quorum."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Apply a deployed configuration again, and let it replace its hosts in its own way."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,14 +1,11 @@
 """Keep hosts in their groups across applies: what replaces a resource gets the group of its predecessor."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from nomad_testkit.errors import DeployError
 from nomad_testkit.files.locks import FileLock
@@ -21,10 +18,8 @@ from nomad_testkit.runs.tags import EXPIRES_TAG, GROUP_TAG, RUN_TAG, tag_value
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import as_target, find_instances, group_of
 from nomad_testkit.wait import Deadline
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
-    from nomad_testkit.runs.run import Run
+lazy from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.runs.run import Run
 
 logger = logging.getLogger(__name__)
 

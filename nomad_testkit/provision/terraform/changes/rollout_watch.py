@@ -1,7 +1,5 @@
 """Watch a cluster while its own configuration replaces hosts: who comes, who goes, and whether the quorum holds."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The route by which an apply replaces hosts, and how an unchanged configuration is led to take it too."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 

@@ -1,13 +1,11 @@
 """Plan a deployed configuration again, and list what another apply would change."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.baseline.host_news import changes_nothing
 from nomad_testkit.errors import Lacking
@@ -23,9 +21,7 @@ from nomad_testkit.results.result import DEFECT, FAILED, Result
 from nomad_testkit.runs.run import Run
 from nomad_testkit.targets.base import as_target
 from nomad_testkit.wait import Deadline
-
-if TYPE_CHECKING:
-    from nomad_testkit.cluster.cluster import Cluster
+lazy from nomad_testkit.cluster.cluster import Cluster
 
 OF_A_SECOND_PLAN = "second plan"
 """Begins the subject of a failure."""

@@ -1,7 +1,5 @@
 """After an apply, wait until the groups have settled, and bring the cluster up to date with its new hosts."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The outputs that name groups of a Terraform configuration, and suggest their roles; their names are upstream's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ In a file that cannot be parsed, only names are searched: Terraform decides whet
 such a file counts as sensitive, except upstream's.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Find the providers whose version constraints contradict each other, so that no registry can meet them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any

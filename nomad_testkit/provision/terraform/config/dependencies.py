@@ -1,7 +1,5 @@
 """What a block depends on, through variables, locals, outputs and other blocks, in all modules."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 This adds Terraform's names to HCL's expressions: variables, locals, modules, resources, `count` and `for_each`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -120,7 +118,7 @@ class Scope(Evaluator):
                     Instance(plain.binding(each={"key": key, "value": item}), block, f"[{json.dumps(key)}]")
                     for key, item in pairs
                 ]
-        except (UnknownError, TypeError, ValueError):
+        except UnknownError, TypeError, ValueError:
             pass
         return [Instance(plain, block)]
 

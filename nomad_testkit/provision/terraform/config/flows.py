@@ -1,7 +1,5 @@
 """Trace each root variable forward, to the arguments and functions that its value reaches."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The groups of hosts that a configuration declares, and their roles, as far as its text shows them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The variables and outputs that callers of a repository's modules rely on."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

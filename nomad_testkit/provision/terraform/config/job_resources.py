@@ -1,7 +1,5 @@
 """The `nomad_job` resources of a configuration, and the names of the `terraform_data` that stand in for them."""
 
-from __future__ import annotations
-
 import re
 
 from nomad_testkit.hcl.syntax import read_text

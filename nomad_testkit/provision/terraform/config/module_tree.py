@@ -1,7 +1,5 @@
 """The modules of a Terraform configuration with their blocks: local ones, and those that `init` has installed."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

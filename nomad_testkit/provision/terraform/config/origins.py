@@ -3,8 +3,6 @@
 Only values count: in ``var.arm ? var.a : var.b[var.region]`` these are `a` and the items of `b`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,7 +1,5 @@
 """Find the blocks that configure the AWS provider in a configuration whose modules are installed."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,12 +1,10 @@
 """The AWS region that a Terraform configuration asks for, by its provider or its availability zones."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.hcl.evaluation import UnknownError
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
@@ -14,9 +12,7 @@ from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPA
 from nomad_testkit.provision.terraform.config.origins import UNKNOWN, Origin, parts
 from nomad_testkit.provision.terraform.variables.inputs import ZONE, Use, has_upstream_outputs, region_uses, uses
 from nomad_testkit.targets.network import REGION
-
-if TYPE_CHECKING:
-    from nomad_testkit.provision.terraform.example import TerraformExample
+lazy from nomad_testkit.provision.terraform.example import TerraformExample
 
 _ZONE = re.compile(rf"({REGION.pattern})[a-z]")
 

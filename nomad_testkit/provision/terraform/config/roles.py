@@ -1,7 +1,5 @@
 """The one table of what a name says about the role of some hosts. It is needed only until the hosts run."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 

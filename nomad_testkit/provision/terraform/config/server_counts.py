@@ -1,7 +1,5 @@
 """Where a configuration and its scripts tell the servers how many of them to wait for."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator, Mapping

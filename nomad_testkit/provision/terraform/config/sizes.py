@@ -4,8 +4,6 @@ A size is changed where the team would change it: at the argument, the local or 
 whatever else is computed from that value follows by itself.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

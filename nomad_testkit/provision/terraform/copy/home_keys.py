@@ -1,7 +1,5 @@
 """Give a copy the run's SSH key where it reads one from an operator's home that this machine does not have."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Give the modules that downloaded modules call the versions that a stored copy had."""
 
-from __future__ import annotations
-
 from nomad_testkit.provision.terraform.job_stand_ins import own_modules
 from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.stored import Inputs

@@ -1,7 +1,5 @@
 """Lift a `required_version` that only an older Terraform meets."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -3,14 +3,12 @@
 Whatever else refers to one gets a placeholder, and so is still applied: a policy may also allow what the hosts need.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.ec2.aws_services import REFUSED_TYPES, only_recorded
@@ -38,8 +36,6 @@ _ADDRESS_LISTS = ("depends_on", "replace_triggered_by")
 _STEPS = r"(?![\w-])((?:\.[\w*-]+|\[(?:[^\[\]]|\[[^\[\]]*\])*\])*)"
 _TEXT, _ARN = '"left-out"', '"arn:aws:execute-api:us-east-1:123456789012:left-out"'
 _FORGET_SECONDS = 180.0
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -101,7 +97,7 @@ def inherit_refused(copy: Workspace, earlier: Workspace | None) -> None:
         shutil.copy(earlier.folder / _LEARNED, copy.folder / _LEARNED)
 
 
-def without_refused(
+def without_refused[T](
     command: Callable[[], T], workspace: Workspace, runner: Runner, variables: Mapping[str, Any], progress: Progress
 ) -> T:
     """Run a plan or a first apply, and run it again without each type that it shows to be refused."""

@@ -1,7 +1,5 @@
 """Give a copy the numbers of servers and clients that the settings ask for, wherever its sizes are written."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path

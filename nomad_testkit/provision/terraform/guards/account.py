@@ -4,8 +4,6 @@ A ``provider`` block can name a profile or a role, and so lead to another accoun
 destroy resources that nobody confirmed. The AWS provider itself refuses every account that `allowed_account_ids` lacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any

@@ -4,8 +4,6 @@ The plan's guard predicts this from tables. Here AWS demonstrates it: before eac
 afterwards each resource of the state is compared with those lists.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Find the existing instances that the hosts of a plan would join by cloud auto-join."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

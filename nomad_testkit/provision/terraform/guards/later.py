@@ -1,7 +1,5 @@
 """What can be said of a value that a plan does not show: every source that it may come from."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

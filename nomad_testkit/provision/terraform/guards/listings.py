@@ -3,13 +3,13 @@
 They do not depend on what `resource_types` believes of a type, so they show an adoption that it has missed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
+
+lazy import jmespath
 
 from nomad_testkit.sweep.service_kinds import is_missing
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, RETRY_SECONDS, retry_transient
@@ -57,7 +57,6 @@ class Listing:
         return {_plain(name) if self.key else "*" for name in found if name}
 
     def _ask(self, client: Any, request: Mapping[str, Any], path: str) -> list[Any]:
-        import jmespath
 
         pages = pages_of(client, self.operation, **request)
         return [name for page in pages for name in jmespath.search(path, page) or ()]

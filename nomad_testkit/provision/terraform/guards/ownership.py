@@ -4,8 +4,6 @@ AWS creates most named resources by a call that succeeds for an existing one. Th
 a policy that names such a role or bucket may be written first.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Judge a plan before it is applied in an AWS account: it may only create what is new, and can be destroyed again."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress

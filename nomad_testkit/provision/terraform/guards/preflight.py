@@ -3,8 +3,6 @@
 This is checked with its local modules before a target is opened, and again once `init` has installed the others.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ A ``provider`` block can name its own proxy, exceptions and certificates, which 
 profile, keys, roles and accounts are those of AWS, with which it would fail.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 A type that is neither here nor in `ownership.LOOKUPS` is refused, such as the settings of a whole account.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from typing import Any

@@ -3,8 +3,6 @@
 The run tags hosts and auto scaling groups after the apply. A provider that saw these tags would plan to remove them.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 A plan does not say where a value comes from that is known only after the apply, and its JSON has no locals.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

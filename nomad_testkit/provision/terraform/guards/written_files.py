@@ -1,7 +1,5 @@
 """Find the blocks whose computed paths lead out of a run's copy."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

@@ -1,11 +1,9 @@
 """Find the hosts that Terraform created, and add the run's tags to them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime, timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 from nomad_testkit.errors import BrokenError, DeployError, WaitTimeout
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -25,8 +23,6 @@ from nomad_testkit.targets.aws.errors import (
 from nomad_testkit.targets.aws.scaling_groups import all_scaling_groups, find_scaling_group
 from nomad_testkit.targets.base import Target, find_instances, group_of
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
-
-T = TypeVar("T")
 
 INTERVAL = 1.0
 """Seconds between two polls of a group that is still growing."""
@@ -155,7 +151,7 @@ def _adopt(group: Group, tags: Mapping[str, str], target: Target, deadline: Dead
         wanted = group.size if group.tag else len(instances)
         return Ok(wanted) if len(instances) >= wanted else Pending(f"{len(instances)} of {wanted}")
 
-    def wait(what: str, look: Callable[[], Ok[T] | Pending], until: Deadline, advice: str = "") -> T:
+    def wait[T](what: str, look: Callable[[], Ok[T] | Pending], until: Deadline, advice: str = "") -> T:
         try:
             return wait_until(what, lambda: _probe_new(look), deadline=until, interval=INTERVAL)
         except (WaitTimeout, BrokenError) as error:
@@ -176,7 +172,7 @@ class _NoSuchGroup(DeployError):
     """AWS does not list an auto scaling group, or not yet."""
 
 
-def _probe_new(probe: Callable[[], Ok[T] | Pending]) -> Ok[T] | Pending | Broken:
+def _probe_new[T](probe: Callable[[], Ok[T] | Pending]) -> Ok[T] | Pending | Broken:
     """Call a probe of resources that were just created, which AWS may not know yet (eventual consistency)."""
 
     def patient() -> Ok[T] | Pending:

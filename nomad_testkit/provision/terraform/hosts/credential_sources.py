@@ -3,8 +3,6 @@
 Only the run's own state, variables and hosts are searched. The environment never is: its tokens are another cluster's.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

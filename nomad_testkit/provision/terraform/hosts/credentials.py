@@ -1,7 +1,5 @@
 """Get the certificates and tokens that the agents of a configuration require, and store them with the run."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
@@ -9,6 +7,8 @@ from base64 import b64decode
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
+
+lazy from cryptography import x509
 
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.agents.api_protection import Tls, has_acls, settings_of, tls_of
@@ -156,8 +156,6 @@ _EITHER = (("cert", "key"), ("key", "cert"))
 
 def server_name(chain: str) -> str:
     """Return a name for which a certificate is valid; its role's is also that of the hosts that are launched later."""
-    from cryptography import x509
-
     names: list[str] = []
     with suppress(ValueError, x509.ExtensionNotFound):
         extensions = x509.load_pem_x509_certificate(chain.encode()).extensions

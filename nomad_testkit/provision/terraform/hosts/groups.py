@@ -1,7 +1,5 @@
 """The groups of hosts in a Terraform state, and their names."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The Terraform addresses of a cluster's groups, by which a later night recognizes them."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import asdict, replace
 

@@ -1,7 +1,5 @@
 """Find out how to log in to the hosts of a configuration: with which key, as which user, and through which host."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -5,8 +5,6 @@ that: not its group's name, not its user data, not its units, and not the other 
 In a cluster of Consul alone, names such as ``servers`` and ``clients`` stand for Consul's.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

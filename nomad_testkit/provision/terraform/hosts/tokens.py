@@ -1,7 +1,5 @@
 """Find a management token of an agent's ACLs, by asking its servers about each candidate; or bootstrap them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field

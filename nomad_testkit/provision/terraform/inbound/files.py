@@ -4,8 +4,6 @@ Calls of a module share its files, so the blocks are in a variable, of which eac
 override file looks each block of a rule up in that. A resource that takes only one block gets twins for the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

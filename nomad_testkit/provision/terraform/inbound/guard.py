@@ -1,7 +1,5 @@
 """Find everything by which a plan may let strangers in. It judges the plan that is applied, after any narrowing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

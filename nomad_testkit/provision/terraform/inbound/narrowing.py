@@ -3,8 +3,6 @@
 Only Terraform can compute a rule's blocks, so the first plan tells what to replace.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple

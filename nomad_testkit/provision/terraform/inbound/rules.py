@@ -1,7 +1,5 @@
 """The inbound rules and the networks of a plan."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Turn the attributes of a resource, and its rendered user data, into facts that may be shown."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re
@@ -71,7 +69,7 @@ class Attributes:
             # Twice: a generated key may be encoded within it.
             text = _unpacked(self._generated.with_addresses(_decoded(value) or value))
             text = _without_keys(self._generated.with_addresses(text))
-            return list(map(self._masked, text.splitlines(), hide_secret_arguments(text).splitlines()))
+            return list(map(self._masked, text.splitlines(), hide_secret_arguments(text).splitlines(), strict=False))
         if isinstance(value, dict):
             return sorted(self._pairs(value, is_block=False))
         if isinstance(value, list):

@@ -1,7 +1,5 @@
 """The ids, names and addresses that the cloud has chosen in one deployment, and the resource that has each."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Read a run's state and workspace into the sections of a record."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

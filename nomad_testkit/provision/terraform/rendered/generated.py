@@ -1,7 +1,5 @@
 """The values in a state that a provider or the cloud has generated."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

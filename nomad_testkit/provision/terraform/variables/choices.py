@@ -1,7 +1,5 @@
 """What the user chose for an apply, kept so that a later one, in any process, changes only what it is told to."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Find the variables for a configuration's AMIs, region, key pair, network and sizes by where their values lead."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass

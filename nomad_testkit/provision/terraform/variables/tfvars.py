@@ -3,8 +3,6 @@
 https://developer.hashicorp.com/terraform/language/values/variables#variable-definition-precedence
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 

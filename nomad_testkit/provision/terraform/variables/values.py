@@ -1,13 +1,11 @@
 """The values that a run gives to a configuration's variables: its image, region, key pair, network and unique names."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from nomad_testkit.downloads.source_images.mapping import is_mapped
 from nomad_testkit.provision.terraform.config.origins import ANY, UNKNOWN, Path, parts
@@ -16,11 +14,9 @@ from nomad_testkit.provision.terraform.variables import inputs
 from nomad_testkit.targets.aws.target import AwsTarget
 from nomad_testkit.targets.base import Target, find_image, offering
 from nomad_testkit.targets.network import REGION, Network, address_blocks
-
-if TYPE_CHECKING:
-    from nomad_testkit.provision.terraform.config.module_tree import Module
-    from nomad_testkit.provision.terraform.example import TerraformExample
-    from nomad_testkit.settings import Settings
+lazy from nomad_testkit.provision.terraform.config.module_tree import Module
+lazy from nomad_testkit.provision.terraform.example import TerraformExample
+lazy from nomad_testkit.settings import Settings
 
 _NAMES = ("cluster_name", "nomad_cluster_name", "consul_cluster_name")
 _LISTS = ("allowed_inbound_cidr_blocks", "allowed_ssh_cidr_blocks")

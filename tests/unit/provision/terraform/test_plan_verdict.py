@@ -1,7 +1,5 @@
 """The verdict on the plan of an upgrade."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The resources of two fresh deployments differ only by what was changed, and show no secret."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import re

@@ -271,7 +271,7 @@ def test_a_var_file_in_utf_16_is_refused_by_its_name(given: Preparing) -> None:
 def test_var_files_are_read_as_people_save_them_and_kept(given: Preparing, monkeypatch: pytest.MonkeyPatch) -> None:
     contents = {
         "z.tfvars": codecs.BOM_UTF8 + b'a = "z"\r\nb = "z"\r\nphrase = "plum-in-a-file"\r\nextra = 1\r\n',
-        "wide.txt": 'b = "wide"\r\nc = "wide"\r\n'.encode(),
+        "wide.txt": b'b = "wide"\r\nc = "wide"\r\n',
         "plain.tfvars": codecs.BOM_UTF8 + b'{"c": "json", "d": "json"}',
     }
     for name, content in contents.items():
