@@ -9,7 +9,7 @@ repos:
         name: host scripts run on Python 3.8
         entry: vermin --target=3.8- --no-eval-annotations --no-parse-comments --no-tips --violations
         language: system
-        files: ^nomad_testkit/(modules/host_scripts/.*|faults/delay_packets)\.py$
+        files: ^nomad_testkit/(modules/host_scripts/.*|faults/delay_packets|ec2/machines/disk_tools|__init__)\.py$
       - id: github-workflow
         name: schema of the GitHub workflows
         entry: check-jsonschema --builtin-schema vendor.github-workflows

@@ -1,15 +1,17 @@
 """For runs in a checkout: a default, `pytester`, the scan of artifacts for secrets, and the least IAM policy."""
 
-from importlib.util import find_spec
+import sys
 from pathlib import Path
 
 import pytest
 
 import nomad_testkit
 
-# The last two are in tests/support, which is on the path of this project's runs only. pytest also reads this file when
-# another project runs the bundled suite of an installed checkout.
-pytest_plugins = ["pytester", *filter(find_spec, ("artifact_scan", "least_policy"))]
+# tests/support is on the path of this project's runs only. pytest also reads this file when another project runs the
+# bundled suite of an installed checkout.
+pytest_plugins = ["pytester"]
+if str(Path(__file__).resolve().with_name("tests")) in sys.path:
+    pytest_plugins += ["support.running.artifact_scan", "support.running.least_policy"]
 
 
 _IS_PLAIN = pytest.StashKey[bool]()

@@ -41,7 +41,6 @@ OPTIONAL = {
     "curl": "curl",
     "docker-registry": "docker-registry",  # for container images, with skopeo
     "fuse2fs": "fuse2fs",
-    "go": "golang-go",
     "gpg-agent": "gpg-agent",  # makes keys and signatures
     "haproxy": "haproxy",  # for load balancers
     "mcopy": "mtools",  # for EFI partitions

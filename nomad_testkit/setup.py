@@ -31,15 +31,13 @@ USAGE = """usage: python3 -m nomad_testkit.setup COMMAND [ARGUMENT…]
 Install what this Debian or Ubuntu machine lacks, then run COMMAND with tox in PATH, for example:
 
     python3 -m nomad_testkit.setup tox -e colocated    the main job: a real cluster, checked
-    python3 -m nomad_testkit.setup tox                 the quick tests, two suites at a time
-    python3 -m nomad_testkit.setup tox -m integration  the next tier; the last one is `extensive`
+    python3 -m nomad_testkit.setup tox                 the quick tests, and the main job
+    python3 -m nomad_testkit.setup tox -m ci           the next tier; the last one is `extensive`
     python3 -m nomad_testkit.setup --install zstd      what only some tests need: they install it by themselves
 
 It must be run by root. $NOMAD_TESTKIT_CACHE names the folder for everything slow (default: ~/.cache/nomad-testkit)."""
 
-_WITHOUT_CLUSTERS = frozenset(
-    {"lint", "unit", "sessions", "isolated", "newest", "lowest", "tools", "mutants", "report"}
-)
+_WITHOUT_CLUSTERS = frozenset({"lint", "unit", "ci-unit", "coverage", "lowest", "tools", "report"})
 _SERVICES = ("docker-registry", "haproxy")
 """Debian enables these for the next boot, and the registry would listen on every address. Clouds run their own."""
 _NO_SERVICES = Path(__file__).with_name("no_services")
@@ -192,11 +190,11 @@ def uv_settings(pip_config: str) -> dict[str, str]:
 
 
 def environment(command: Sequence[str], tox: Path, pip_config: str) -> Mapping[str, str]:
-    """Return the command's environment, with tox first in PATH; the first tier runs two environments at a time.
+    """Return the command's environment, with tox first in PATH. The environments of a tier run side by side.
 
-    With three, their agents starve on two processors. The other tiers schedule their suites themselves.
+    Two processors carry about three clusters.
     """
-    at_once = {"TOX_PARALLEL": "2"} if list(command) == ["tox"] else {}
+    at_once = {"TOX_PARALLEL": "3"} if _runs_tiers(command) else {}
     path = os.pathsep.join([str(tox / "bin"), os.environ.get("PATH", os.defpath)])
     # tox keeps its installers' command lines in .tox/NAME/log; a CI shows them, since its files are gone afterwards.
     quiet = {} if os.environ.get("CI") else {"TOX_QUIET": "1"}

@@ -5,42 +5,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from eventually import eventually
-from machine_state import MachineState, NothingLeft
-from pytest_runs import Project, project_in
+from support.eventually import eventually
+from support.labs.pytest_runs import Project, project_in
+from support.machine_state import MachineState, NothingLeft
 
 HERE = Path(__file__).parent
-TIERS = ("quick", "integration", "extensive")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=("all", *TIERS), default="all", help="run only the tests of this tier")
-    parser.addoption(
-        "--main", action="append", metavar="PART", help="limit the second tier to tests with this in their id"
-    )
-
-
-def tier_of(item: pytest.Item) -> str:
-    """Return the tier of a test's marker. The faults run on two topologies, and the second is extensive.
-
-    Unmarked tests without hosts are quick, unless they run whole pytest sessions or nights. Of a suite's other tests,
-    the second tier has those that `main` in suites.toml names.
-    """
-    marks = {mark.name for mark in item.iter_markers()}
-    topology = item.callspec.params.get("nomad_topology") if hasattr(item, "callspec") else None
-    if {HERE / "unit", HERE / "releases"} & set(item.path.parents):
-        if "extensive" in marks:
-            raise pytest.UsageError(
-                f"{item.nodeid} is marked extensive, but CI runs every test that needs no host; mark it integration"
-            )
-        runs_sessions = {"pytester", "nights"} & set(getattr(item, "fixturenames", ()))
-        return "integration" if runs_sessions or "integration" in marks else "quick"
-    if "extensive" in marks or ("faults" in marks and topology == "separate"):
-        return "extensive"
-    if "quick" in marks:
-        return "quick"
-    main = item.config.getoption("main", None) or [""]
-    return "integration" if any(part in item.nodeid for part in main) else "extensive"
+    parser.addoption("--ci", action="store_true", help="as `-m ci`, but beside a suite's own -m")
 
 
 def pytest_configure() -> None:
@@ -51,18 +24,14 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Select a tier, mark the tests that count what is on the machine, and keep each file's tests and hosts together.
+    """Select CI's tests, mark the tests that count what is on the machine, and keep each file's tests and hosts together.
 
     A bundled test that a module here imports, to share its cluster, runs only here.
     """
-    for part in config.getoption("main", None) or ():
-        if not any(part in item.nodeid for item in items):
-            raise pytest.UsageError(f"no test has {part} in its id; correct `main` in tests/suites.toml")
     ours = {item.function for item in items if HERE in item.path.parents and isinstance(item, pytest.Function)}
     unwanted = {item for item in items if HERE not in item.path.parents and getattr(item, "function", None) in ours}
-    tiers = {item: tier_of(item) for item in items}  # also without --tier, since it refuses a wrong marker
-    if (tier := config.getoption("tier", "all")) != "all":
-        unwanted |= {item for item in items if tiers[item] != tier}
+    if config.getoption("ci", False):
+        unwanted |= {item for item in items if item.get_closest_marker("ci") is None}
     items[:] = [item for item in items if item not in unwanted]
     config.hook.pytest_deselected(items=list(unwanted))
     for item in items:

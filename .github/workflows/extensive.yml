@@ -17,28 +17,25 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        environment: [extensive]
         suite:
           - alone
           - ami
           - audit
           - boot
-          - conda
           - connected
           - container
           - docker
+          - docs
           - ec2
           - encrypted
           - faults
           - hosts
           - images
-          - isolated
+          - latest  # which needs HashiCorp's release site
           - left-up
           - linearizability
           - lowest
           - machine
-          - mutants
-          - newest
           - nightly
           - operations
           - promises
@@ -49,23 +46,29 @@ jobs:
           - runners
           - soak
           - terraform
+          - tools
           - topologies
           - upstream
           - versions
+          - wheel
           - workers
-        include:
-          - environment: docs
-          - environment: latest  # which needs HashiCorp's release site
     steps:
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0  # left-up installs earlier releases from their commits
           persist-credentials: false
+      - name: Install a Python that also runs on the new Debian machines of the tests
+        run: |
+          "$CONDA/bin/conda" create --yes --prefix /opt/python3.15 --override-channels --channel conda-forge python=3.15
+          echo /opt/python3.15/bin >> "$GITHUB_PATH"
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.27"
+          cache: false
       - name: Run the suite
         env:
-          ENVIRONMENT: ${{ matrix.environment }}
           SUITE: ${{ matrix.suite }}
         # In a delegated cgroup: the new Debian has no systemd that could give the hosts one.
         run: >-
           sudo systemd-run --quiet --scope --property=Delegate=yes env CI=true EXPECT_KVM=1 "PATH=$PATH"
-          .ci/fresh python3 -m nomad_testkit.setup tox -e "$ENVIRONMENT" ${SUITE:+-- "$SUITE"}
+          .ci/fresh python3 -m nomad_testkit.setup tox -e "$SUITE"

@@ -23,6 +23,9 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - name: Build from each image
         env:
           IMAGES: ${{ matrix.images }}

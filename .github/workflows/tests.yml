@@ -24,9 +24,14 @@ jobs:
         with:
           fetch-depth: 0  # the last release is installed from its commit
           persist-credentials: false
-      - uses: actions/setup-python@v7
+      - name: Install a Python that also runs on the new Debian machines of the tests
+        run: |
+          "$CONDA/bin/conda" create --yes --prefix /opt/python3.15 --override-channels --channel conda-forge python=3.15
+          echo /opt/python3.15/bin >> "$GITHUB_PATH"
+      - uses: actions/setup-go@v7
         with:
-          python-version: "3.15"
+          go-version: "1.27"
+          cache: false
       - name: Run the tests
-        # In a delegated cgroup: the first tier's new Debian has no systemd that could give the hosts one.
+        # In a delegated cgroup: the minimal Debian has no systemd that could give the hosts one.
         run: sudo systemd-run --quiet --scope --property=Delegate=yes env "PATH=$PATH" .ci/run

@@ -8,7 +8,7 @@
   inherit:
     default: [tags]
     variables: false
-  image: debian:12
+  image: python:3.15
   timeout: 175 minutes
   # One night at a time.
   resource_group: nomad-nightly
@@ -28,7 +28,7 @@
     AWS_ROLE_SESSION_NAME: nomad-nightly-$CI_PIPELINE_ID
   before_script:
     - apt-get -q update
-    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates curl git unzip zstd
+    - apt-get -q install --yes --no-install-recommends ca-certificates curl git unzip zstd
     - python3 -m venv .venv
     - .venv/bin/pip install --requirement requirements.txt
     - |

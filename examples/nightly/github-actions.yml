@@ -81,7 +81,7 @@ jobs:
             unzip -o "$zip" "$name" -d .venv/bin
             rm "$zip"
           done
-      - uses: actions/cache/restore@v5
+      - uses: actions/cache/restore@v6
         with:
           path: nomad-testkit.tar.zst
           key: nomad-testkit-${{ runner.arch }}-${{ github.run_id }}-${{ github.run_attempt }}
@@ -125,7 +125,7 @@ jobs:
         run: >-
           sudo tar --create --zstd --numeric-owner --xattrs --exclude-tag-all=has-baked-secret
           -f nomad-testkit.tar.zst -C "$KEPT" .
-      - uses: actions/cache/save@v5
+      - uses: actions/cache/save@v6
         if: always() && steps.pack.outcome == 'success'
         with:
           path: nomad-testkit.tar.zst

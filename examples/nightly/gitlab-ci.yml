@@ -10,7 +10,7 @@ nomad-embedded:
   inherit:
     default: false
     variables: false
-  image: debian:12
+  image: python:3.15
   # A hosted runner of GitLab.com. For your own, which needs a virtual machine or Docker's executor with
   # `privileged = true`, write its tag instead.
   tags: [saas-linux-small-amd64]
@@ -46,7 +46,7 @@ nomad-embedded:
       when: always
   before_script:
     - apt-get -q update
-    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates curl git unzip zstd
+    - apt-get -q install --yes --no-install-recommends ca-certificates curl git unzip zstd
     - python3 -m venv .venv
     - .venv/bin/pip install --requirement requirements.txt
     - |

@@ -47,7 +47,7 @@ jobs:
             rm "$zip"
           done
       # The nights' archive, if there is one. This job saves no cache.
-      - uses: actions/cache/restore@v5
+      - uses: actions/cache/restore@v6
         with:
           path: nomad-testkit.tar.zst
           key: nomad-testkit-${{ runner.arch }}-${{ github.run_id }}-${{ github.run_attempt }}

@@ -11,7 +11,7 @@ nomad-review:
   inherit:
     default: false
     variables: false
-  image: debian:12
+  image: python:3.15
   # A hosted runner of GitLab.com. For your own, which needs a virtual machine or Docker's executor with
   # `privileged = true`, write its tag instead.
   tags: [saas-linux-small-amd64]
@@ -43,7 +43,7 @@ nomad-review:
       policy: pull
   before_script:
     - apt-get -q update
-    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates curl git unzip zstd
+    - apt-get -q install --yes --no-install-recommends ca-certificates curl git unzip zstd
     - python3 -m venv .venv
     - .venv/bin/pip install --requirement requirements.txt
     - |

@@ -7,7 +7,7 @@ nomad:
   inherit:
     default: false
     variables: false
-  image: debian:12
+  image: python:3.15
   # A hosted runner of GitLab.com. For your own, which needs a virtual machine or Docker's executor with
   # `privileged = true`, write its tag instead.
   tags: [saas-linux-small-amd64]
@@ -18,7 +18,7 @@ nomad:
     NOMAD_TESTKIT_STATE: ${CI_PROJECT_DIR}.nomad-testkit/state
   script:
     - apt-get -q update
-    - apt-get -q install --yes --no-install-recommends python3 python3-venv ca-certificates git
+    - apt-get -q install --yes --no-install-recommends ca-certificates git
     - python3 -m venv .venv
     - .venv/bin/pip install --requirement requirements.txt
     - export PATH="$PWD/.venv/bin:$PATH"

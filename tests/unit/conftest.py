@@ -8,19 +8,19 @@ from socketserver import BaseServer
 from typing import TYPE_CHECKING
 
 import pytest
-from lazy_names import no_patch_of_lazy_names  # noqa: F401
-from module_folders import folder_of_the_module  # noqa: F401
-from own_events import hidden_from_the_plugin  # noqa: F401
-from own_servers import only_own_servers  # noqa: F401
+from support.running.lazy_names import no_patch_of_lazy_names  # noqa: F401
+from support.running.module_folders import folder_of_the_module  # noqa: F401
+from support.running.own_events import hidden_from_the_plugin  # noqa: F401
+from support.running.own_servers import only_own_servers  # noqa: F401
 
 from nomad_testkit import programs, redaction
 from nomad_testkit.runs.journal import Journal
 
 if TYPE_CHECKING:
-    from account_run import AccountTarget
-    from api_lab import Lab
-    from moto_account import RunInAccount
-    from release_keys import SigningKeys
+    from support.fakes.account_run import AccountTarget
+    from support.fakes.moto_account import RunInAccount
+    from support.fakes.release_keys import SigningKeys
+    from support.labs.api_lab import Lab
 
 BaseServer.serve_forever.__defaults__ = (0.01,)  # so that they notice at once when they are to end
 gc.set_threshold(50_000)  # the default spends a seventh of the time on searching moto's models and the list of tests
@@ -32,6 +32,7 @@ HIDDEN |= {
     "aws",
     "consul",
     "docker",
+    "go",
     "micromamba",
     "nomad",
     "packer",
@@ -66,7 +67,7 @@ def _required_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module", autouse=True)
 def fresh_machine(_required_programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Hide this machine's cache, state and optional programs; a test that needs one of these belongs in tests/tools."""
+    """Hide this machine's cache, state and optional programs; a test that needs one of these belongs in tests/hosts/tools."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path_factory.mktemp("cache")))
         patch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path_factory.mktemp("state")))
@@ -85,7 +86,7 @@ def secrets_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
     """The API of an embedded EC2 on fake machines."""
-    from api_lab import cloud_lab
+    from support.labs.api_lab import cloud_lab
 
     with cloud_lab() as served:
         yield served
@@ -93,7 +94,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture
 def account(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[AccountTarget]:
-    from account_run import account_of_its_own
+    from support.fakes.account_run import account_of_its_own
 
     with account_of_its_own(monkeypatch, tmp_path) as made:
         yield made
@@ -102,14 +103,14 @@ def account(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Account
 @pytest.fixture(scope="session")
 def release_keys() -> SigningKeys:
     """Keys of two sites with releases: `ours` and `another`."""
-    from release_keys import SigningKeys
+    from support.fakes.release_keys import SigningKeys
 
     return SigningKeys("ours", "another")
 
 
 @pytest.fixture
 def aws_user(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    from aws_user import be_a_user
+    from support.fakes.aws_user import be_a_user
 
     be_a_user(monkeypatch, tmp_path)
 
@@ -122,7 +123,7 @@ def journal(tmp_path: Path) -> Journal:
 @pytest.fixture
 def run(monkeypatch: pytest.MonkeyPatch, journal: Journal) -> Iterator[RunInAccount]:
     """A run in moto's account, where nothing has to be given time."""
-    from moto_account import RunInAccount, moto_account
+    from support.fakes.moto_account import RunInAccount, moto_account
 
     for module in ("nomad_testkit.provision.apply", "nomad_testkit.targets.aws.errors"):
         monkeypatch.setattr(f"{module}.INTERVAL", 0.0)

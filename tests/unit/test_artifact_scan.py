@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from artifact_scan import ROOT, Witness, scan
+from support.running.artifact_scan import ROOT, Witness, scan
 
 SUPPORT = Path(__file__).parents[1] / "support"
 PLANTING = """
@@ -25,19 +25,20 @@ def test_leaves_something(tmp_path):
 def suite(pytester: pytest.Pytester, text: str, *arguments: str) -> pytest.RunResult:
     pytester.makepyfile(test_it=PLANTING.format(text="first line\n" + text))
     try:
-        return pytester.runpytest_subprocess("-p", "artifact_scan", *arguments)
+        return pytester.runpytest_subprocess("-p", "support.running.artifact_scan", *arguments)
     finally:  # the suite that this test is of is scanned as well
         shutil.rmtree(pytester.path / "runpytest-0")
 
 
 @pytest.fixture(autouse=True)
 def environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
-    monkeypatch.setenv("PYTHONPATH", str(SUPPORT))
+    monkeypatch.setenv("PYTHONPATH", str(SUPPORT.parent))
     monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "its-state"))
     yield
     shutil.rmtree(tmp_path)  # as above
 
 
+@pytest.mark.ci
 def test_a_suite_that_leaves_a_secret_fails_and_names_file_and_line(pytester: pytest.Pytester) -> None:
     secret = secrets.token_hex(12)
     result = suite(pytester, f"joined by token={secret}\n", "-n", "2")
@@ -64,7 +65,15 @@ def test_a_suite_that_prints_a_secret_fails_too(line: str, status: int, tmp_path
     secret = secrets.token_hex(12)
     program = f"print('first'); print({line.format(secret=secret)!r})"
     done = subprocess.run(
-        [sys.executable, str(SUPPORT / "time_limit.py"), "60", sys.executable, "-c", program, f"--outcomes={passes}"],
+        [
+            sys.executable,
+            str(SUPPORT / "running/time_limit.py"),
+            "60",
+            sys.executable,
+            "-c",
+            program,
+            f"--outcomes={passes}",
+        ],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,

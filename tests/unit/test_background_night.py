@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 NIGHT = """
 from nomad_testkit.interrupts import termination_raises

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from workflows import INSTALLS, SUDO, load, write_program
+from support.labs.workflows import INSTALLS, SUDO, load, write_program
 
 from nomad_testkit.modules.bundle import examples_dir
 

@@ -1,45 +1,66 @@
-""".ci/run runs both tiers, and fails with either."""
+""".ci/run runs both tiers and fails with either. It uses a minimal Debian only after a change of the set-up."""
 
 import os
 import subprocess
 from pathlib import Path
 
 import pytest
+from support.commits import commit_all
 
 ROOT = Path(__file__).parents[2]
 # In place of python3 and of .ci/fresh: it logs how it was called, and fails if that is $FAILING.
 STAND_IN = """#!/bin/sh
-called="${0##*/} $*"
-echo "$called" >> log
+[ "$1" != -c ] || exec echo ../cache
+called="${TOX_SKIP_ENV:+without $TOX_SKIP_ENV: }${0##*/} $*"
+echo "$called" >> ../log
 [ "$called" != "$FAILING" ]
 """
-SET_UP = ["python3 -m nomad_testkit.setup --install go", "python3 -m nomad_testkit.setup tox --version"]
-TIERS = ["fresh python3 -m nomad_testkit.setup tox", "python3 -m nomad_testkit.setup tox -m integration"]
+TOX = "python3 -m nomad_testkit.setup tox"
+SET_UP, FRESH, SECOND = f"{TOX} --version", f"fresh {TOX} -e colocated", f"{TOX} -m ci"
+WITH_FRESH = sorted([SET_UP, FRESH, f"without colocated: {TOX}", SECOND])
 
 
-def run_ci(checkout: Path, failing: str = "") -> tuple[int, list[str]]:
-    """Return the script's status, and the commands that it ran."""
-    (folder := checkout / ".ci").mkdir()
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    (folder := tmp_path / "checkout/.ci").mkdir(parents=True)
     (folder / "run").symlink_to(ROOT / ".ci/run")
     for name in ("python3", "fresh"):
         (folder / name).write_text(STAND_IN)
         (folder / name).chmod(0o755)
-    environment = {"PATH": f"{folder}{os.pathsep}{os.defpath}", "FAILING": failing}
-    done = subprocess.run(["bash", folder / "run"], env=environment, check=False)
-    return done.returncode, sorted((checkout / "log").read_text().splitlines())
+    commit_all(folder.parent)
+    return folder.parent
 
 
-def test_ci_passes_if_both_tiers_do(tmp_path: Path) -> None:
-    assert run_ci(tmp_path) == (0, sorted(SET_UP + TIERS))
+def run_ci(checkout: Path, failing: str = "") -> tuple[int, list[str]]:
+    """Return the script's status, and the commands that it ran."""
+    (log := checkout.parent / "log").write_text("")
+    environment = {"PATH": f"{checkout}/.ci{os.pathsep}{os.defpath}", "FAILING": failing}
+    done = subprocess.run(["bash", checkout / ".ci/run"], env=environment, check=False)
+    return done.returncode, sorted(log.read_text().splitlines())
 
 
-@pytest.mark.parametrize("failing", TIERS, ids=["first", "second"])
-def test_a_failing_tier_fails_ci_and_the_other_still_runs(tmp_path: Path, failing: str) -> None:
-    assert run_ci(tmp_path, failing) == (1, sorted(SET_UP + TIERS))
+@pytest.mark.parametrize(
+    ("changed", "commands"), [("README.md", sorted([SET_UP, TOX, SECOND])), ("tox.ini", WITH_FRESH)]
+)
+def test_the_minimal_debian_is_used_again_only_if_the_set_up_changes(
+    checkout: Path, changed: str, commands: list[str]
+) -> None:
+    assert run_ci(checkout) == (0, WITH_FRESH)
+    (checkout / changed).write_text("changed")
+    commit_all(checkout)
+    assert run_ci(checkout) == (0, commands)
 
 
-@pytest.mark.parametrize("failing", SET_UP, ids=["go", "tox"])
-def test_no_tier_runs_after_a_failed_set_up(tmp_path: Path, failing: str) -> None:
-    status, ran = run_ci(tmp_path, failing)
-    assert status == 1
-    assert set(ran).isdisjoint(TIERS)
+@pytest.mark.parametrize("failing", sorted({*WITH_FRESH} - {SET_UP}))
+def test_a_failing_stage_fails_ci_and_the_others_still_run(checkout: Path, failing: str) -> None:
+    assert run_ci(checkout, failing) == (1, WITH_FRESH)
+    assert (FRESH in run_ci(checkout)[1]) == (failing == FRESH)
+
+
+def test_the_readmes_command_can_fail_ci_without_the_minimal_debian(checkout: Path) -> None:
+    run_ci(checkout)
+    assert run_ci(checkout, TOX)[0] == 1
+
+
+def test_no_tier_runs_after_a_failed_set_up(checkout: Path) -> None:
+    assert run_ci(checkout, SET_UP) == (1, [SET_UP])

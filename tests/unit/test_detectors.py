@@ -3,9 +3,9 @@
 from pathlib import Path
 
 import pytest
-from detectors import pins
-from detectors.case import fails
-from detectors.pins import MODULES, failures_in, families_of, pins_of
+from support.detectors import pins
+from support.detectors.case import fails
+from support.detectors.pins import MODULES, failures_in, families_of, pins_of
 
 from nomad_testkit.errors import Cause
 from nomad_testkit.wait import Broken

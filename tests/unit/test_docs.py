@@ -1,4 +1,7 @@
-"""What README and documentation say is true as far as that can be seen without a cluster; tests/docs runs the rest."""
+"""What README and documentation say is true as far as that can be seen without a cluster.
+
+tests/journeys/docs runs the rest.
+"""
 
 import ast
 import dataclasses
@@ -14,10 +17,10 @@ from urllib.parse import urlsplit
 import click
 import pytest
 import reference_pages
-from documents import COMMANDS, DOCS, ROOT, Block, anchors, blocks, commands, links, pages, tokens
 from reference_api import members
 from reference_plumbing import listed_plumbing
 from suites import SUITES
+from support.documents import COMMANDS, DOCS, ROOT, Block, anchors, blocks, commands, links, pages, tokens
 
 import nomad_testkit
 from nomad_testkit import plugin

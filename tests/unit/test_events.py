@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
-from eventually import eventually
-from recorded_cluster import recorded, with_votes
+from support.eventually import eventually
+from support.fakes.recorded_cluster import recorded, with_votes
 
 from nomad_testkit.checks import Leader, RaftPeers, require
 from nomad_testkit.cluster.cluster import Cluster

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).parents[2]
 FORMS = "test_cluster.py::test_it_forms"
 
@@ -30,7 +32,6 @@ def collect(installed: Path, *arguments: str) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("arguments", [(), (f"nomad_testkit/suite/{FORMS}", "-m", "colocated")])
 def test_the_installed_suite_is_collected(installed: Path, arguments: tuple[str, ...]) -> None:
     status, output = collect(installed, *arguments)
@@ -38,7 +39,6 @@ def test_the_installed_suite_is_collected(installed: Path, arguments: tuple[str,
     assert f"running the installed suite in {installed}" in output
 
 
-@pytest.mark.integration
 def test_a_directory_above_the_suite_is_refused_in_one_line(installed: Path) -> None:
     status, output = collect(installed, "nomad_testkit")
     assert (status, "mismatch" in output, "--pyargs nomad_testkit.suite" in output) == (2, False, True), output

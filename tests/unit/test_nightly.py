@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 import yaml
-from workflows import INSTALLS, commands, load, write_program
+from support.labs.workflows import INSTALLS, commands, load, write_program
 
 from nomad_testkit.cli import main
 from nomad_testkit.modules.bundle import examples_dir

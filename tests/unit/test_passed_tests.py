@@ -1,4 +1,4 @@
-"""The third tier goes on after an interruption, and takes no pass for granted that it has not seen."""
+"""A suite goes on after an interruption, and takes no pass for granted that it has not seen."""
 
 import os
 import subprocess
@@ -6,10 +6,11 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-import passed_tests
 import pytest
+from support.running import passed_tests
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 Run = Callable[..., tuple[str, bool]]
 TESTS = """
@@ -28,15 +29,16 @@ def test_it(name, request):
 def run(tmp_path: Path) -> Run:
     """Return a function that runs three tests, and gives the names of those that ran and whether the session passed."""
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
-    for name, text in {"tests/one/test_it.py": TESTS, "nomad_testkit/code.py": "", "pytest.ini": ""}.items():
+    for name, text in {"tests/hosts/one/test_it.py": TESTS, "nomad_testkit/code.py": "", "pytest.ini": ""}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
 
-    def run(*options: str, in_b: str = "") -> tuple[str, bool]:
+    def run(*options: str, in_b: str = "", resume: bool = True) -> tuple[str, bool]:
         (tmp_path / "ran").write_text("")
-        own = {"IN_B": in_b, "PYTHONPATH": str(Path(passed_tests.__file__).parent)}
+        own = {"IN_B": in_b, "PYTHONPATH": str(Path(passed_tests.__file__).parents[2])}
         own |= {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONDONTWRITEBYTECODE": "1"}
-        command = [sys.executable, "-m", "pytest", "-p", "passed_tests", "--outcomes=kept/one.jsonl", *options]
+        command = [sys.executable, "-m", "pytest", "-p", "support.running.passed_tests", "--outcomes=kept/one.jsonl"]
+        command += [*options, *(["--resume"] if resume else [])]
         status = subprocess.call(command, cwd=tmp_path, env=os.environ | own)
         return "".join(sorted((tmp_path / "ran").read_text())), status == 0
 
@@ -64,11 +66,11 @@ def test_a_pass_counts_for_the_content_that_was_tested(run: Run, tmp_path: Path)
     (tmp_path / "CHANGELOG.md").write_text("changed")
     assert run() == ("", True)
     assert run("-k", "misspelt") == ("", False)
-    for name in ("nomad_testkit/code.py", "tests/one/data.hcl"):
+    for name in ("nomad_testkit/code.py", "tests/hosts/one/data.hcl"):
         (tmp_path / name).write_text("# changed")
         assert run("--unaffected") == ("", True)
         assert run() == ("abc", True)
-    assert run("--again", in_b="assert False") == ("abc", False)
+    assert run(resume=False, in_b="assert False") == ("abc", False)
     assert run("--unaffected") == ("b", True)
 
 

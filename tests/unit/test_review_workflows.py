@@ -1,8 +1,8 @@
-"""The jobs for pull and merge requests: the request's code gets no rights. tests/runners runs them."""
+"""The jobs for pull and merge requests: the request's code gets no rights. tests/journeys/runners runs them."""
 
 import re
 
-from workflows import commands, load
+from support.labs.workflows import commands, load
 
 from nomad_testkit.modules.bundle import examples_dir
 

@@ -19,7 +19,7 @@ from types import FrameType, SimpleNamespace
 
 import pytest
 import urllib3
-from eventually import SECONDS
+from support.eventually import SECONDS
 
 from nomad_testkit import safe_signals, wait_until
 from nomad_testkit.interrupts import Terminated, interrupts_kept, termination_raises

@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 import reference_pages
-from ci_selection import selected_in_ci
+from support.running.ci_selection import selected_in_ci
+
+pytestmark = pytest.mark.ci
 
 ROOT = Path(__file__).parents[2]
 
@@ -25,7 +27,6 @@ def test_each_claim_names_tests_that_are_there() -> None:
             assert re.search(rf"^ *def {name}\(", (ROOT / path).read_text(), re.MULTILINE), f"{path}::{name}"
 
 
-@pytest.mark.integration
 def test_ci_runs_a_test_of_each_claim() -> None:
     in_ci = selected_in_ci([test for tests in claims().values() for test in tests])
     assert [claim for claim, tests in claims().items() if in_ci.isdisjoint(tests)] == []

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_releases import program as executable
-from fake_releases import publish
-from file_site import file_site
-from release_keys import SigningKeys
+from support.fakes.fake_releases import program as executable
+from support.fakes.fake_releases import publish
+from support.fakes.file_site import file_site
+from support.fakes.release_keys import SigningKeys
 
 from nomad_testkit import errors, programs, setup
 from nomad_testkit.downloads import retries as downloads
@@ -40,10 +40,9 @@ def commands(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[list[str]]
 
 def test_all_that_no_package_gives_is_listed_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    monkeypatch.setattr(setup, "OLDEST_PYTHON", (4, 0))
     with pytest.raises(PreflightError) as refused:
         setup.prepare_machine()
-    assert [one.what.partition(",")[0] for one in refused.value.missing] == ["root", "Python 4.0 or newer"]
+    assert [one.what.partition(",")[0] for one in refused.value.missing] == ["root"]
     monkeypatch.setattr("platform.system", lambda: "Darwin")
     assert [one.what for one in programs.missing_machine()] == ["Linux, found Darwin"]
 
@@ -148,8 +147,8 @@ def test_without_a_command_it_shows_its_usage() -> None:
 @pytest.mark.parametrize(
     ("command", "own", "at_once"),
     [
-        ("tox", {}, "2"),
-        ("tox -m integration", {}, None),
+        ("tox", {}, "3"),
+        ("tox -m ci", {}, "3"),
         ("tox", {"TOX_PARALLEL": "0"}, "0"),
         ("tox -e unit", {}, None),
         ("pytest", {}, None),
@@ -233,5 +232,14 @@ def test_of_two_at_the_same_time_one_waits(commands: list[list[str]], tmp_path: 
 
 
 def test_what_only_some_tests_need_is_not_part_of_every_run() -> None:
-    assert {"chromium", "go"} <= set(programs.OPTIONAL)
+    assert {"chromium", "zstd"} <= set(programs.OPTIONAL)
     assert programs.OPTIONAL.keys().isdisjoint(programs.NEEDED | programs.NEEDED_WITH_GO)
+
+
+def test_an_older_python_gets_one_line() -> None:
+    """`tox -e lint` checks that such a Python can parse the file."""
+    older = (
+        "import sys, runpy; sys.version_info = (3, 11); runpy.run_module('nomad_testkit.setup', run_name='__main__')"
+    )
+    done = subprocess.run([sys.executable, "-c", older], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.count("\n"), done.stderr[:31]) == (1, 1, "nomad_testkit needs Python 3.15")

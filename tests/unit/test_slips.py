@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from recorded_cluster import recorded
+from support.fakes.recorded_cluster import recorded
 
 from nomad_testkit.checks import Broken, Check, Leader, Ok, Pending, RaftPeers
 from nomad_testkit.cluster.check import NotLookedAt

@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from eventually import eventually
-from pytest_runs import alive
+from support.eventually import eventually
+from support.labs.pytest_runs import alive
 
-LIMIT = Path(__file__).parents[1] / "support" / "time_limit.py"
+LIMIT = Path(__file__).parents[1] / "support/running/time_limit.py"
 PATIENT = """
 import os, sys, time
 from pathlib import Path
@@ -31,7 +31,7 @@ tempfile.TemporaryFile = lambda: os.read(signalled, 1) and temporary_file()
 """
 # The time begins to run once the program has started.
 ONCE_IT_RUNS = """import os, time_limit
-from eventually import eventually
+from support.eventually import eventually
 wait = time_limit.Limited.wait
 started = lambda self: os.path.exists(self._command[-1]) and os.path.getsize(self._command[-1])
 time_limit.Limited.wait = lambda self, seconds: eventually("its start", lambda: started(self)) and wait(self, seconds)
@@ -54,7 +54,7 @@ def start(command: list[str]) -> subprocess.Popen[str]:
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         text=True,
-        env={**os.environ, "PYTHONPATH": str(LIMIT.parent)},
+        env={**os.environ, "PYTHONPATH": str(LIMIT.parents[2])},
     )
 
 

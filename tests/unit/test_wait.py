@@ -2,7 +2,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from fake_clock import Clock
+from support.fakes.fake_clock import Clock
 
 from nomad_testkit.checks import Leader
 from nomad_testkit.errors import BrokenError, Cause, DeployError, JobError, UsageError, WaitTimeout

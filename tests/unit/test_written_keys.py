@@ -7,13 +7,15 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
-from ci_projects import HOSTS, set_up
-from ci_selection import ROOT, selected_in_ci
-from configurations import write
-from workflows import commands, load
+from support.cases.configurations import write
+from support.labs.ci_projects import HOSTS, set_up
+from support.labs.workflows import commands, load
+from support.running.ci_selection import ROOT, selected_in_ci
 
 from nomad_testkit.modules.bundle import examples_dir
 from nomad_testkit.settings.ini_files import KEYS
+
+pytestmark = pytest.mark.ci
 
 ROWS: dict[str, list[str]] = tomllib.loads((ROOT / "tests/written_keys.toml").read_text())
 ONLY_MENTIONED = {"nomad_clients", "nomad_example", "nomad_servers"}
@@ -63,6 +65,5 @@ def test_each_key_has_a_row(tmp_path: Path) -> None:
     assert {key for row in ROWS.values() for key in row} == keys
 
 
-@pytest.mark.integration
 def test_ci_runs_the_test_of_each_row() -> None:
     assert selected_in_ci(ROWS) == set(ROWS)

@@ -42,7 +42,7 @@ SAFE = frozenset(
     block_duration_minutes communicator pause_before_connecting pause_before_ssm session_manager_port
     windows_password_timeout temporary_key_pair_name temporary_key_pair_type temporary_key_pair_bits""".split()  # noqa: SIM905
 )
-"""tests/ami/test_safe_settings.py builds with each."""
+"""tests/hosts/ami/test_safe_settings.py builds with each."""
 _OF_COMMUNICATOR = re.compile(r"(ssh|winrm)_\w+")
 """These are safe too, unless they have a reason."""
 _ELSEWHERE = "may reach another account than the one that was checked"

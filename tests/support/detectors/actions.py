@@ -8,10 +8,7 @@ from unittest.mock import patch
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
-from made_certificates import self_signed
-from simulated_tasks import Defects, Tasks, node_with
 
-from detectors.case import Case, Cases, cluster_of, fails, host, refusal, shell, stub, tries, waits
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.cluster.calls import Response
 from nomad_testkit.cluster.host import UnitState
@@ -20,6 +17,9 @@ from nomad_testkit.jobs.probes import MESSAGE
 from nomad_testkit.scenarios import actions
 from nomad_testkit.scenarios.actions import calls, certificates, enabled_drivers, reloads, tasks
 from nomad_testkit.ssh import CommandResult
+from support.detectors.case import Case, Cases, cluster_of, fails, host, refusal, shell, stub, tries, waits
+from support.fakes.made_certificates import self_signed
+from support.fakes.simulated_tasks import Defects, Tasks, node_with
 
 TIMED_OUT = 124
 BRIDGE = {f"plugins.cni.version.{one}": "v1" for one in ("bridge", "firewall", "host-local", "loopback", "portmap")}

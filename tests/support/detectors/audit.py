@@ -3,16 +3,15 @@
 import re
 from typing import Any
 
-from audit_recordings import GONE, NAMES, load, restored
-from audit_rows import DEFECTS, ERROR, SUSPICION, WARNING, verdict_of
-from edited_audit import UNKNOWN, Edited
-
-from detectors.case import Case, Cases
 from nomad_testkit.audit import Report, Rule, rules
 from nomad_testkit.audit.judge import judge
 from nomad_testkit.audit.result import apply_waivers
 from nomad_testkit.baseline.sources.findings import finding_result, stored
 from nomad_testkit.results.result import FAILED, Result
+from support.cases.audit_recordings import GONE, NAMES, load, restored
+from support.cases.audit_rows import DEFECTS, ERROR, SUSPICION, WARNING, verdict_of
+from support.cases.edited_audit import UNKNOWN, Edited
+from support.detectors.case import Case, Cases
 
 SOUND, UNCHECKED = "sound", "not checked"
 PLAIN, SECURE = "sound", "encrypted-look-alikes"

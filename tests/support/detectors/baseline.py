@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from detectors.case import Case, Cases
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import AT_TIMES, FILES, JOB_SPECS, Group, Record
 from nomad_testkit.baseline.sources.findings import facts_of, not_checked
 from nomad_testkit.baseline.views.jobs import FILE
+from support.detectors.case import Case, Cases
 
 
 def _differs(name: str, old: Record, new: Record, *, lost: str = "", changed: str = "") -> Case:

@@ -10,9 +10,6 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-from simulated_tasks import Defects, Tasks, node_with
-
-from detectors.case import Case, Cases, cluster_of, host, refusal, repairs, shell, stub, tries
 from nomad_testkit.agents.agent import AGENTS, Agent
 from nomad_testkit.checks import probe_tasks
 from nomad_testkit.cluster.host import UnitState
@@ -22,6 +19,8 @@ from nomad_testkit.scenarios import basics
 from nomad_testkit.scenarios.basics import daily, drains, leaks, restarts, supervisors, task_inputs
 from nomad_testkit.ssh import CommandResult
 from nomad_testkit.wait import Ok, Pending
+from support.detectors.case import Case, Cases, cluster_of, host, refusal, repairs, shell, stub, tries
+from support.fakes.simulated_tasks import Defects, Tasks, node_with
 
 TOKEN = "11111111-2222-4333-8444-555555555555"
 SOUND_UNIT = {"Id": "agent.service", "ActiveState": "active", "Restart": "on-failure", "RestartUSec": "2s"}

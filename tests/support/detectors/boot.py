@@ -1,16 +1,16 @@
-"""The boot of a virtual machine, as its console, its shell and EC2 show it. Real ones are in tests/boot."""
+"""The boot of a virtual machine, as its console, its shell and EC2 show it. Real ones are in tests/hosts/boot."""
 
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from detectors.case import Cases, cluster_of, fails, host, passes, raises, repairs, stub, waits
 from nomad_testkit.errors import Cause, CheckFailed, DeployError, Ec2Error
 from nomad_testkit.operations.joining import DRIVER_MISSING
 from nomad_testkit.scenarios.boot import client, console, launch
 from nomad_testkit.scenarios.boot.progress import BootProgress
 from nomad_testkit.wait import Broken, Ok, Pending
+from support.detectors.case import Cases, cluster_of, fails, host, passes, raises, repairs, stub, waits
 
 UP = "running has-address has-sshd"
 

@@ -4,15 +4,14 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from recorded_cluster import recorded
-
-from detectors.case import Cases, fails, host, passes, raises, stub, waits
 from nomad_testkit.checks import BatchCompleted, agent_token, scheduling, services
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.entry import EntryAnswers
 from nomad_testkit.checks.registration import unresolved
 from nomad_testkit.errors import HostError
 from nomad_testkit.wait import Ok
+from support.detectors.case import Cases, fails, host, passes, raises, stub, waits
+from support.fakes.recorded_cluster import recorded
 
 
 def addresses_and_names() -> Cases:

@@ -3,14 +3,14 @@
 from dataclasses import replace
 from unittest.mock import patch
 
-from detectors.case import Cases, raises, stub
-from detectors.jobs import concluded
 from nomad_testkit import Example
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.events import JobEvent
 from nomad_testkit.examples.declared import DeclaredClient, DeclaredCluster
 from nomad_testkit.scenarios.jobs import misfits, rounds
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS
+from support.detectors.case import Cases, raises, stub
+from support.detectors.jobs import concluded
 
 TASK = {"Name": "web", "Driver": "docker", "Config": {"image": "quay.io/team/web:l"}}
 JOB = {"ID": "web", "Type": "service", "TaskGroups": [{"Name": "web", "Count": 1, "Tasks": [TASK]}]}

@@ -7,9 +7,6 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from recorded_cluster import recorded
-
-from detectors.case import TEST, Case, Cases, cluster_of, host, raises, refusal, shell, stub
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.job_state import JobState
@@ -41,6 +38,8 @@ from nomad_testkit.scenarios.jobs.rows import Row
 from nomad_testkit.scenarios.jobs.sources import JobFile
 from nomad_testkit.ssh import CommandResult
 from nomad_testkit.wait import Broken, Ok, Pending
+from support.detectors.case import TEST, Case, Cases, cluster_of, host, raises, refusal, shell, stub
+from support.fakes.recorded_cluster import recorded
 
 ALLOC = ParsedAllocation("0a1b2c3d", "web.web[0]", "web", "clients-0", "run", "running", "", node_id="n1")
 CRASH = "task web: Terminated: Exit Code: 1"

@@ -1,4 +1,4 @@
-"""What operations wait for, and how they give up. Real ones are in tests/operations and tests/rollout."""
+"""What operations wait for, and how they give up. Real ones are in tests/hosts/operations and tests/hosts/rollout."""
 
 import threading
 from collections.abc import Callable
@@ -8,7 +8,6 @@ from unittest.mock import patch
 
 from botocore.exceptions import ClientError
 
-from detectors.case import Cases, cluster_of, fails, host, passes, raises, refusal, repairs, shell, stub, waits
 from nomad_testkit.cluster.answers import Answer, HostRef
 from nomad_testkit.cluster.host import UnitState
 from nomad_testkit.errors import BrokenError, CheckFailed, DeployError, HostError, TerraformError, WaitTimeout
@@ -19,6 +18,7 @@ from nomad_testkit.operations.rollout import new_hosts, replacement, rolling
 from nomad_testkit.scenarios import timers
 from nomad_testkit.scenarios.rollout import extra_hosts, rehearsal, upgrade
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending
+from support.detectors.case import Cases, cluster_of, fails, host, passes, raises, refusal, repairs, shell, stub, waits
 
 ACTIVE = UnitState("nomad.service", "active", "running", "success", 0, 0)
 FAILED = UnitState("nomad.service", "failed", "failed", "exit-code", 1, 0)

@@ -6,11 +6,11 @@ import inspect
 from collections.abc import Callable
 from pathlib import Path
 
-from detectors.case import Cases
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import as_toml, read_accepted
 from nomad_testkit.results.result import JOB, Result
 from nomad_testkit.wait import deadlines_within
+from support.detectors.case import Cases
 
 FOLDER = Path(__file__).parents[2] / "releases/detectors"
 MODULES = sorted({file.stem for file in Path(__file__).parent.glob("[a-z]*.py")} - {"case", "pins"})

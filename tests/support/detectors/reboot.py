@@ -6,9 +6,6 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 from unittest.mock import patch
 
-from simulated_tasks import node_with
-
-from detectors.case import TEST, Case, Cases, cluster_of, host, passes, refusal, repairs, shell, stub
 from nomad_testkit.checks.host_state import Unit
 from nomad_testkit.cluster import agent_failure
 from nomad_testkit.cluster.host import UnitState
@@ -18,6 +15,8 @@ from nomad_testkit.results.result import Result
 from nomad_testkit.scenarios.reboot import coming_back, hosts, next_boot
 from nomad_testkit.scenarios.reboot.starts import Process, Source, Starts
 from nomad_testkit.wait import Broken, Ok, Pending
+from support.detectors.case import TEST, Case, Cases, cluster_of, host, passes, refusal, repairs, shell, stub
+from support.fakes.simulated_tasks import node_with
 
 ACTIVE = UnitState("nomad.service", "active", "running", "success", 0, 0)
 FAILED = UnitState("nomad.service", "failed", "failed", "exit-code", 1, 0)

@@ -1,4 +1,4 @@
-"""Whether an API is reached directly or through the shell, with real sockets; tests/foreign has a real sshd."""
+"""Whether an API is reached directly or through the shell, with real sockets; tests/hosts/foreign has a real sshd."""
 
 import socket
 import threading

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import requests
 from consul import base
-from local_server import QuietHandler, serving
+from support.fakes.local_server import QuietHandler, serving
 
 from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.agents.clients.dns import ask

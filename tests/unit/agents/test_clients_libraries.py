@@ -305,7 +305,7 @@ def test_a_users_modules_may_have_the_names_of_the_libraries(tmp_path: Path, imp
     (tmp_path / "nomad" / "__init__.py").write_text("MINE = True")
     program = f"""
 {imports_first}
-from recorded_cluster import recorded
+from support.fakes.recorded_cluster import recorded
 server = recorded("healthy").servers[0]
 assert server.consul.leader() and server.nomad.leader() and server.nomad.raw.status.peers.get_peers
 import consul, nomad

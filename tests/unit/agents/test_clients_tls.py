@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from local_server import QuietHandler, serving
+from support.fakes.local_server import QuietHandler, serving
 
 from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.agents.clients.nomad import NomadClient

@@ -1,4 +1,7 @@
-"""What a survey makes of processes, units and configuration files; tests/foreign runs its script on real hosts."""
+"""What a survey makes of processes, units and configuration files.
+
+tests/hosts/foreign runs its script on real hosts.
+"""
 
 from types import SimpleNamespace
 from typing import Any

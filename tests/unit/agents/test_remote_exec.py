@@ -1,4 +1,4 @@
-"""The messages of a command in a task; tests/shared_clusters/test_job_verbs.py runs real ones."""
+"""The messages of a command in a task; tests/hosts/shared_clusters/test_job_verbs.py runs real ones."""
 
 import base64
 import io

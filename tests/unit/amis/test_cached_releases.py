@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_lab import Lab, cloud_lab
-from source_lab import target_of
+from support.labs.api_lab import Lab, cloud_lab
+from support.labs.source_lab import target_of
 
 from nomad_testkit import substitutions
 from nomad_testkit.amis import cached_releases

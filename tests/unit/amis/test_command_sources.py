@@ -8,13 +8,13 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-import vendor_mirror
-from api_lab import DEBIAN, Lab, cloud_lab
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from file_site import FileSite
-from source_lab import mirror, target_of  # noqa: F401
-from vendor_mirror import ARCH
+from support.fakes import vendor_mirror
+from support.fakes.file_site import FileSite
+from support.fakes.vendor_mirror import ARCH
+from support.labs.api_lab import DEBIAN, Lab, cloud_lab
+from support.labs.source_lab import mirror, target_of  # noqa: F401
 
 from nomad_testkit.amis.command_sources import CommandSources
 from nomad_testkit.downloads.source_images.lookup import CANONICAL

@@ -5,7 +5,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from command_line import call
+from support.command_line import call
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.amis.inspection import baked_in, contents, disk

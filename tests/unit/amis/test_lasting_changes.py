@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from ami_trees import write_tree
+from support.fakes.ami_trees import write_tree
 
 from nomad_testkit.amis.mix.changes import Difference
 from nomad_testkit.amis.mix.listing import lasting_changes

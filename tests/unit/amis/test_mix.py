@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from ami_trees import Files, debs, seen, write_tree
+from support.fakes.ami_trees import Files, debs, seen, write_tree
 
 from nomad_testkit.amis.mix import tree
 from nomad_testkit.amis.mix.changes import STORAGE, Difference

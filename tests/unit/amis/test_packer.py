@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from eventually import SECONDS, expired_once
+from support.eventually import SECONDS, expired_once
 
 from nomad_testkit.amis.packer import program as packer
 from nomad_testkit.amis.packer.failure import provisioner_error

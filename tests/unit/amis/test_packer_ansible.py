@@ -1,4 +1,4 @@
-"""What a build does for Packer's Ansible provisioner. tests/upstream runs the real one."""
+"""What a build does for Packer's Ansible provisioner. tests/hosts/upstream runs the real one."""
 
 import json
 import os

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from moto_account import REGION, moto_account, security_group
+from support.fakes.moto_account import REGION, moto_account, security_group
 
 from nomad_testkit.amis.build import default_template
 from nomad_testkit.amis.packer import prepared

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from account_run import AccountTarget
-from faulty_api import REFUSED, Failing, faults, refusal
-from moto_account import RUN, RUN_TAG, launch, make_client, of_run, snapshots
+from support.fakes.account_run import AccountTarget
+from support.fakes.faulty_api import REFUSED, Failing, faults, refusal
+from support.fakes.moto_account import RUN, RUN_TAG, launch, make_client, of_run, snapshots
 
 from nomad_testkit.amis.build import built
 from nomad_testkit.amis.packer import program as packer
@@ -23,7 +23,8 @@ from nomad_testkit.sweep.packer_leftovers import BUILDER_TAG, tag_untagged, unta
 from nomad_testkit.targets.aws import account as aws_account
 from nomad_testkit.targets.aws.target import AwsTarget
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 REGIONS = ("us-east-1", "us-west-2")
 TEMPLATE = '{"builders": [{"type": "amazon-ebs", "ami_name": "nomad-prod", "ami_regions": ["us-west-2"]}]}'

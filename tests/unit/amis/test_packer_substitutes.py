@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_lab import Lab
+from support.labs.api_lab import Lab
 
 from nomad_testkit.amis.packer import prepared
 from nomad_testkit.amis.packer.adapted import Adapted
@@ -18,7 +18,8 @@ from nomad_testkit.errors import UsageError
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.base import default_network
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 CHOICE = Choice(Binary(Path("packer"), (1, 9, 5)))
 SUBNET = "subnet-0000000000000000a"

@@ -9,14 +9,14 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-import vendor_mirror
-from api_lab import AMI, DEBIAN, Lab, cloud_lab
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from command_line import call
-from file_site import FileSite
-from source_lab import mirror, target_of  # noqa: F401
-from vendor_mirror import ARCH
+from support.command_line import call
+from support.fakes import vendor_mirror
+from support.fakes.file_site import FileSite
+from support.fakes.vendor_mirror import ARCH
+from support.labs.api_lab import AMI, DEBIAN, Lab, cloud_lab
+from support.labs.source_lab import mirror, target_of  # noqa: F401
 
 from nomad_testkit import substitutions
 from nomad_testkit.amis.sources import SourceImages
@@ -32,7 +32,8 @@ from nomad_testkit.targets.embedded.imported import imported_images
 from nomad_testkit.targets.embedded.source_images import Answers
 from nomad_testkit.targets.embedded.stand_in_image import default_login, login_of, mapped_image
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 BASE = replace(DEBIAN, name=base_image.NAME, layers=(Path(),), owner_id=base_image.OWNER_ID, imitation=True)
 NOBLE = f"ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{ARCH}-server-"

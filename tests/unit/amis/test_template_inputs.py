@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from command_line import call
+from support.command_line import call
 
 from nomad_testkit import substitutions
 from nomad_testkit.amis.packer.inputs import TemplateInputs

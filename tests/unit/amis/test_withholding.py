@@ -9,8 +9,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from command_line import call
-from workflows import commands, load
+from support.command_line import call
+from support.labs.workflows import commands, load
 
 from nomad_testkit import Settings
 from nomad_testkit.amis.inspection import baked_in

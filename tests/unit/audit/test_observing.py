@@ -1,10 +1,10 @@
-"""What an audit cannot observe is not checked: it neither passes nor fails. tests/audit observes real hosts."""
+"""What an audit cannot observe is not checked: it neither passes nor fails. tests/hosts/audit observes real hosts."""
 
 from importlib import import_module
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, refusal, shell, stub
+from support.detectors.case import cluster_of, host, refusal, shell, stub
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.audit import rule, rules, served

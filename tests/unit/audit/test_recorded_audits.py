@@ -1,11 +1,11 @@
-"""Each rule fires on its defect and is silent on its look-alike, as tests/audit has recorded them on real hosts."""
+"""Each rule fires on its defect and is silent on its look-alike, as tests/hosts/audit has recorded them on real hosts."""
 
 from functools import cache
 
 import pytest
-from audit_recordings import FOLDER, NAMES, NOT_CHECKED, difference, load, patched, restored
-from audit_rows import DEFECTS, ENCRYPTED_LOOK_ALIKES, LOOK_ALIKES, Defect, require_silent
-from earlier_releases import ARCHIVE
+from support.archive.earlier_releases import ARCHIVE
+from support.cases.audit_recordings import FOLDER, NAMES, NOT_CHECKED, difference, load, patched, restored
+from support.cases.audit_rows import DEFECTS, ENCRYPTED_LOOK_ALIKES, LOOK_ALIKES, Defect, require_silent
 
 from nomad_testkit.audit import Report, rules
 from nomad_testkit.audit.judge import judge

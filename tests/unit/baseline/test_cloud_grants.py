@@ -8,7 +8,7 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 from botocore.exceptions import ClientError
-from moto_account import launch, moto_account
+from support.fakes.moto_account import launch, moto_account
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import CANNOT_RUN, CLOUD, SUITES, TIMERS, Group, Record

@@ -4,7 +4,7 @@ from functools import partial
 from unittest.mock import Mock
 
 import pytest
-from fake_clock import Clock
+from support.fakes.fake_clock import Clock
 
 from nomad_testkit.baseline import observer
 from nomad_testkit.baseline.comparison import Comparison

@@ -1,11 +1,11 @@
-"""What a record keeps of a host's output, and what it calls unseen. tests/nightly looks at real hosts."""
+"""What a record keeps of a host's output, and what it calls unseen. tests/journeys/nightly looks at real hosts."""
 
 from contextlib import nullcontext
 from dataclasses import replace
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, refusal, shell, stub
+from support.detectors.case import cluster_of, host, refusal, shell, stub
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.audit.findings import Finding, Report

@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import date
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.partners import partners_of

@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from detectors.case import stub
+from support.detectors.case import stub
 
 from nomad_testkit.baseline.views.balancers import _routes, fronts_of
 from nomad_testkit.baseline.views.cloud import _prefix_list

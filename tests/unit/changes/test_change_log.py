@@ -9,10 +9,10 @@ from unittest.mock import Mock, patch
 
 import pytest
 import requests
-from fault_lab import cluster_of, recording_hosts
 from nomad.api.exceptions import BaseNomadException
-from recorded_cluster import recorded
-from verdicts import pending
+from support.cases.verdicts import pending
+from support.fakes.recorded_cluster import recorded
+from support.labs.fault_lab import cluster_of, recording_hosts
 
 from nomad_testkit import Cluster, Host
 from nomad_testkit.agents.clients.transport import Transport

@@ -1,4 +1,4 @@
-"""How actions are judged; tests/colocated, tests/encrypted and tests/docker try them on hosts."""
+"""How actions are judged; tests/hosts/colocated, tests/hosts/encrypted and tests/hosts/docker try them on hosts."""
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 from cryptography import x509
-from made_certificates import self_signed
+from support.fakes.made_certificates import self_signed
 
 from nomad_testkit import Cluster, events
 from nomad_testkit.cluster.check import NotLookedAt

@@ -6,8 +6,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import RecordedCluster, recorded
-from verdicts import first, pending
+from support.cases.verdicts import first, pending
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.checks import AdvertisedAddresses
 from nomad_testkit.wait import Ok, Pending

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from recorded_cluster import RecordedCluster, recorded
-from verdicts import broken, pending
+from support.cases.verdicts import broken, pending
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit import Example
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted

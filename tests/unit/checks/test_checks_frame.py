@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
-from recorded_cluster import RecordedCluster, recorded
-from verdicts import Scripted
+from support.cases.verdicts import Scripted
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 import nomad_testkit.checks
 import nomad_testkit.operations  # it has checks too

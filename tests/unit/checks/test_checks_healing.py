@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recording_host import RecordingHost
-from verdicts import broken, pending
+from support.cases.verdicts import broken, pending
+from support.fakes.recording_host import RecordingHost
 
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.checks import Check, healing

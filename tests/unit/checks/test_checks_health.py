@@ -5,8 +5,8 @@ from itertools import product
 from typing import Any
 
 import pytest
-from recorded_cluster import answer_of, recorded
-from verdicts import everyone, first, pending
+from support.cases.verdicts import everyone, first, pending
+from support.fakes.recorded_cluster import answer_of, recorded
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.checks import AutopilotHealthy, Check, HealthyServers, NoFailedMembers

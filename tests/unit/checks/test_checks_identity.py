@@ -6,8 +6,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from eventually import eventually
-from recording_host import RecordingHost
+from support.eventually import eventually
+from support.fakes.recording_host import RecordingHost
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.checks import OwnNodeIds

@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import RecordedCluster, recorded
-from verdicts import pending
+from support.cases.verdicts import pending
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.checks import (
     AdvertisedAddresses,

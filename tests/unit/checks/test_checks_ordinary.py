@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_line import call, json_answer
-from mock_cluster import MockCluster, mock_cluster
-from recorded_cluster import recorded
-from verdicts import pending
+from support.cases.verdicts import pending
+from support.command_line import call, json_answer
+from support.fakes.mock_cluster import MockCluster, mock_cluster
+from support.fakes.recorded_cluster import recorded
 
 from nomad_testkit.checks import NodesReady
 from nomad_testkit.cli.lookup import chosen_run, opened_cluster
@@ -20,7 +20,8 @@ from nomad_testkit.cluster.state import state_of
 from nomad_testkit.targets.connected import credentials
 from nomad_testkit.wait import Ok
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 Change = Callable[[MockCluster], object]
 

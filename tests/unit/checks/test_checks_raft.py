@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import RAFT_CONFIGURATION, recorded, with_votes
-from verdicts import broken, everyone, first, pending
+from support.cases.verdicts import broken, everyone, first, pending
+from support.fakes.recorded_cluster import RAFT_CONFIGURATION, recorded, with_votes
 
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, Leader, NotSplit, RaftPeers, raft
 from nomad_testkit.checks.per_agent import all_of

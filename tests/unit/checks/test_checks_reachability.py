@@ -1,4 +1,7 @@
-"""Who calls a service, and what is reported; tests/colocated/test_needed_rules.py closes a real security group."""
+"""Who calls a service, and what is reported.
+
+tests/hosts/colocated/test_needed_rules.py closes a real security group.
+"""
 
 from pathlib import Path
 from types import SimpleNamespace

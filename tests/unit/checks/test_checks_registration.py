@@ -6,8 +6,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from recorded_cluster import recorded
-from verdicts import everyone, first, pending
+from support.cases.verdicts import everyone, first, pending
+from support.fakes.recorded_cluster import recorded
 
 from nomad_testkit.checks import Check, NodesReady, Registered
 from nomad_testkit.checks.registration import ServiceInstance

@@ -4,8 +4,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import recorded
-from verdicts import Scripted
+from support.cases.verdicts import Scripted
+from support.fakes.recorded_cluster import recorded
 
 from nomad_testkit.checks import Check, NodesReady, require
 from nomad_testkit.cluster.check import Unanswered, ask_every

@@ -5,8 +5,8 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import recorded
-from verdicts import broken, everyone, first, pending
+from support.cases.verdicts import broken, everyone, first, pending
+from support.fakes.recorded_cluster import recorded
 
 from nomad_testkit.checks import AllocationsRunning, BatchCompleted, Check, Spread
 from nomad_testkit.checks.allocations import ParsedAllocation, will_replace

@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 import pytest
-from recorded_cluster import RecordedCluster, recorded
-from verdicts import first, pending
+from support.cases.verdicts import first, pending
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.agents.clients import dns
 from nomad_testkit.checks import ServiceGone, ServiceHealthy, ServiceResolves

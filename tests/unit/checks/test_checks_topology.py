@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 import pytest
-from recorded_cluster import recorded
-from verdicts import pending
+from support.cases.verdicts import pending
+from support.fakes.recorded_cluster import recorded
 
 from nomad_testkit.agents.agent import RPC_PORTS, AgentName
 from nomad_testkit.checks import ConsulAgents, SeparateServers

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from recording_host import RecordingHost
-from verdicts import pending
+from support.cases.verdicts import pending
+from support.fakes.recording_host import RecordingHost
 
 from nomad_testkit.checks import UnitsActive
 from nomad_testkit.checks.units import UnitsView

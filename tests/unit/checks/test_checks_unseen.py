@@ -5,9 +5,9 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
-from fake_clusters import deployments_alone, run
-from recorded_cluster import RecordedCluster, recorded
-from verdicts import Scripted, broken, pending
+from support.cases.verdicts import Scripted, broken, pending
+from support.fakes.fake_clusters import deployments_alone, run
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.agents.clients import dns
 from nomad_testkit.checks import (
@@ -176,6 +176,7 @@ def test_require_passes_without_them_but_not_with_nothing_else() -> None:
     assert str(failure.value).startswith("Scripted('b'): gone")
 
 
+@pytest.mark.ci
 def test_pytest_skips_the_test_and_counts_the_checks(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

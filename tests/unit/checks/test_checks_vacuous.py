@@ -10,8 +10,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from recorded_cluster import RecordedHost, recorded
-from verdicts import pending
+from support.cases.verdicts import pending
+from support.fakes.recorded_cluster import RecordedHost, recorded
 
 import nomad_testkit
 from nomad_testkit.checks import Check, ClusterView, NodesReady, Verdict

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from recorded_cluster import RecordedCluster, recorded
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit import checks
 from nomad_testkit.checks import CHECKS, Check

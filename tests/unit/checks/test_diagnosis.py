@@ -3,7 +3,7 @@
 from collections import defaultdict
 
 import pytest
-from recorded_cluster import RecordedCluster, recorded
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.checks import CHECKS
 from nomad_testkit.checks.diagnosis import diagnosis

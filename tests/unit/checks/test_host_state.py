@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, refusal, shell, stub
+from support.detectors.case import cluster_of, host, refusal, shell, stub
 
 from nomad_testkit.checks import (
     RunsVersion,

@@ -1,4 +1,4 @@
-"""Which instances of a service are evidence; tests/shared_clusters/test_changes_and_checks.py has real ones."""
+"""Which instances of a service are evidence; tests/hosts/shared_clusters/test_changes_and_checks.py has real ones."""
 
 from contextlib import nullcontext
 from contextvars import Context
@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from verdicts import broken, pending
+from support.cases.verdicts import broken, pending
 
 from nomad_testkit.changes.log import not_acting
 from nomad_testkit.changes.outages import Outage

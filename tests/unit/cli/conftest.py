@@ -5,8 +5,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from account_run import AccountTarget
-from made_nights import Nights, made_nights
+from support.fakes.account_run import AccountTarget
+from support.fakes.made_nights import Nights, made_nights
 
 from nomad_testkit.cli import status
 from nomad_testkit.cluster.state import state_of

@@ -8,11 +8,13 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
-from account_run import left_up
-from command_line import call, json_answer
-from scripted_audit import CONFTEST, SECRET
+from support.command_line import call, json_answer
+from support.fakes.account_run import left_up
+from support.fakes.scripted_audit import CONFTEST, SECRET
 
 import nomad_testkit.audit
+
+pytestmark = pytest.mark.ci
 
 RULE = import_module("nomad_testkit.audit.rule")
 WAIVER = "own-error on clients, servers-0 until 2999-01-01: Intended."

@@ -9,9 +9,9 @@ from unittest.mock import Mock
 
 import click
 import pytest
-from account_run import left_up
-from command_line import call, json_answer
-from verdicts import Scripted
+from support.cases.verdicts import Scripted
+from support.command_line import call, json_answer
+from support.fakes.account_run import left_up
 
 from nomad_testkit.checks import CHECKS
 from nomad_testkit.cli.watching import show

@@ -9,10 +9,10 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from api_lab import CREDENTIALS, cloud_lab
 from botocore.exceptions import EndpointConnectionError
-from command_line import call, json_answer
-from eventually import eventually
+from support.command_line import call, json_answer
+from support.eventually import eventually
+from support.labs.api_lab import CREDENTIALS, cloud_lab
 
 from nomad_testkit.cli import cloud
 from nomad_testkit.cli.cloud import contents

@@ -12,9 +12,9 @@ from unittest.mock import Mock
 
 import click
 import pytest
-from account_run import EXAMPLE, AccountTarget, left_up
 from click.shell_completion import ShellComplete
-from command_line import call, json_answer
+from support.command_line import call, json_answer
+from support.fakes.account_run import EXAMPLE, AccountTarget, left_up
 
 from nomad_testkit.checks import CHECKS
 from nomad_testkit.cli import ami as ami_verb

@@ -6,7 +6,7 @@ from pathlib import Path
 from unittest.mock import ANY
 
 import pytest
-from command_line import call
+from support.command_line import call
 
 from nomad_testkit import __version__, programs, setup
 from nomad_testkit.cli import doctor

@@ -5,9 +5,9 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from account_run import AccountTarget, left_up
-from command_line import call, json_answer
-from moto_account import RunInAccount, make_client
+from support.command_line import call, json_answer
+from support.fakes.account_run import AccountTarget, left_up
+from support.fakes.moto_account import RunInAccount, make_client
 
 from nomad_testkit.cli import up
 from nomad_testkit.errors import Ec2Error, TeardownError

@@ -6,11 +6,13 @@ import xml.etree.ElementTree as ET
 from pathlib import Path
 
 import pytest
-from command_line import call, json_answer
-from configurations import write
+from support.cases.configurations import write
+from support.command_line import call, json_answer
 
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly.session import suites
+
+pytestmark = pytest.mark.ci
 
 MAIN = 'variable "ami_id" {}\nvariable "size" { default = 1 }\nresource "aws_instance" "nomad" { ami = var.ami_id }\n'
 ONE = "[pytest]\nnomad_infrastructure = first\n"
@@ -60,7 +62,6 @@ def outcomes(answer):
     return {row["name"]: row["outcome"] for row in answer["examples"]}
 
 
-@pytest.mark.integration
 def test_one_build_serves_all(nights, sessions):
     answer = night()
     assert (answer["releasable"], outcomes(answer)) == (True, {"first": "passed", "second": "passed"})
@@ -82,7 +83,6 @@ def test_one_red_example_releases_nothing(sessions, red):
 
 
 @pytest.mark.parametrize("state", ["kept", "lost", "without AMIs"])
-@pytest.mark.integration
 def test_each_starts_from_its_own_last_good_configuration(nights, sessions, state):
     for name in sessions.classes if state == "without AMIs" else ():
         write(Path(name), main=MAIN.replace("{}", '{ default = "ami-12345678" }'))
@@ -102,7 +102,6 @@ def test_each_starts_from_its_own_last_good_configuration(nights, sessions, stat
     assert sorted(file.read_text() for file in Path("state").rglob("boot.sh")) == ["changed", "first"]
 
 
-@pytest.mark.integration
 def test_an_acceptance_is_for_one_example(sessions):
     sessions.classes["second"] = "web"
     night()
@@ -118,7 +117,6 @@ def test_an_acceptance_is_for_one_example(sessions):
     assert night()["releasable"]
 
 
-@pytest.mark.integration
 def test_a_new_example_has_a_first_night_and_a_dropped_one_is_a_loss(nights, sessions):
     INI.write_text(ONE)
     night()
@@ -132,14 +130,12 @@ def test_a_new_example_has_a_first_night_and_a_dropped_one_is_a_loss(nights, ses
     assert [file.read_text() for file in Path("state").rglob("boot.sh")] == ["first"]
 
 
-@pytest.mark.integration
 def test_an_interrupted_example_leaves_nothing(nights, sessions):
     sessions.verdicts["second"] = KeyboardInterrupt()
     assert not night(exits=130)["passed"]
     assert (nights.amis(), list(Path("state").rglob("boot.sh"))) == (nights.others, [])
 
 
-@pytest.mark.integration
 def test_an_example_gets_only_the_amis_that_it_uses(sessions):
     hosts = 'variable "{0}_ami" {{}}\nresource "aws_instance" "{0}" {{ ami = var.{0}_ami }}\n'
     write(Path("first"), main="".join(map(hosts.format, ("consul", "server", "client"))))
@@ -151,7 +147,6 @@ def test_an_example_gets_only_the_amis_that_it_uses(sessions):
     assert (sessions.amis["second"], sessions.starts["second"]) == (sessions.amis["first"][1:], ["second"])
 
 
-@pytest.mark.integration
 def test_each_has_its_own_baseline_file():
     night("--baseline", "known.json")
     assert night("--baseline", "known.json")["releasable"]
@@ -170,14 +165,12 @@ def test_each_has_its_own_baseline_file():
         ("a ./second var=sise=2", "did you mean size?"),
     ],
 )
-@pytest.mark.integration
 def test_a_wrong_line_stops_the_night_before_the_build(nights, line, named):
     INI.write_text(f"{ONE}nomad_more_examples = {line}")
     result = call("nightly", "--target", "aws")
     assert (result.exit_code, named in result.output, nights.amis()) == (2, True, nights.others), result.stderr
 
 
-@pytest.mark.integration
 def test_a_lower_root_is_kept_and_its_change_is_listed(nights):
     INI.write_text(ONE + "nomad_remote_states = network ./second")
     night()

@@ -10,8 +10,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from command_line import call, json_answer
-from made_nights import Nights
+from support.command_line import call, json_answer
+from support.fakes.made_nights import Nights
 
 from nomad_testkit.amis.keep import PASSED_TAG, NightlyAmis
 from nomad_testkit.ec2.machines.qemu import accelerator
@@ -24,6 +24,8 @@ from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.accepted_file import FOLDER, read_accepted
 from nomad_testkit.results.of_errors import from_cause
 from nomad_testkit.results.result import FAILED, FINDING, Result
+
+pytestmark = pytest.mark.ci
 
 FILE = Path("nomad-accepted.toml")
 ENTRY = '[[accepted]]\nid = "job-87eba76e"\nsubject = "worker"\nvalues = ["gone"]\nreason = "a"\n'
@@ -107,7 +109,6 @@ def test_a_runner_without_state_misses_no_job(nights: Nights, has_tags: bool) ->
     assert [loss["key"] for loss in nights.lost()["losses"]] == ["api"]
 
 
-@pytest.mark.integration
 def test_a_machine_without_kvm_loses_nothing_and_forgets_nothing(
     nights: Nights, monkeypatch: pytest.MonkeyPatch
 ) -> None:

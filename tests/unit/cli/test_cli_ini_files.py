@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from command_line import call, json_answer
+from support.command_line import call, json_answer
 
 from nomad_testkit import targets
 from nomad_testkit.amis import build
@@ -16,6 +16,8 @@ from nomad_testkit.cli import doctor, options, sweep
 from nomad_testkit.errors import Ec2Error, UsageError
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
+
+pytestmark = pytest.mark.ci
 
 OWN = "nomad-testkit.ini"
 AMI = "ami-0123456789abcdef0"

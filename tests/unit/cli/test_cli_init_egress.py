@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from ci_projects import HOSTS, set_up
-from configurations import write
+from support.cases.configurations import write
+from support.labs.ci_projects import HOSTS, set_up
 
 from nomad_testkit.settings.ini_files import IniFiles
 

@@ -3,15 +3,16 @@
 from pathlib import Path
 
 import pytest
-from command_line import json_answer
-from configurations import write
-from pasting import paste
+from support.cases.configurations import write
+from support.command_line import json_answer
+from support.pasting import paste
 
 from nomad_testkit.files.git import git
 from nomad_testkit.onboarding.obstacles import night
 from nomad_testkit.settings.ini_files import IniFiles
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n'
 VARIABLES = 'variable "team" {}\nvariable "size" { default = 1 }\n'

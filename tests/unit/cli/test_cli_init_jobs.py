@@ -1,11 +1,14 @@
-"""`init` in a repository that has jobs, and no hosts on AWS. Jobs in JSON need no parser; tests/reviews has HCL."""
+"""`init` in a repository that has jobs, and no hosts on AWS.
+
+Jobs in JSON need no parser; tests/journeys/reviews has HCL.
+"""
 
 import json
 from pathlib import Path
 
 import pytest
-from command_line import call, json_answer
-from commits import save
+from support.command_line import call, json_answer
+from support.commits import save
 
 from nomad_testkit import Example
 from nomad_testkit.nightly.preflight import preflight
@@ -14,7 +17,7 @@ from nomad_testkit.nightly.request import Request
 from nomad_testkit.onboarding import job_cluster
 from nomad_testkit.onboarding.obstacles import declared_cluster, night
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
 
 
 def job(name, driver="docker", task=None, **fields):

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_line import call, json_answer
-from pasting import paste
+from support.command_line import call, json_answer
+from support.pasting import paste
 
 from nomad_testkit import programs
 from nomad_testkit.amis.build import default_template
@@ -24,7 +24,8 @@ from nomad_testkit.redaction import HIDDEN
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n'
 DEBIAN = 'source_ami_filter {\n owners = ["136693071363"]\n filters = { name = "debian-12-*" }\n}'

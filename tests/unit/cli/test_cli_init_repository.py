@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 import pytest
-from command_line import call, json_answer
+from support.command_line import call, json_answer
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.plugin.session import load_settings, recipe_of
@@ -26,6 +26,7 @@ def content(folder: Path) -> dict[str, str]:
     return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("odd", ["infra", "a b #c ;d", "$(touch x) ${{ y }} %(z)s '\"", " [ä]\\", "consul-cluster"])
 def test_pytest_reads_back_what_was_found(odd: str, pytester: pytest.Pytester) -> None:
     root = pytester.path
@@ -164,6 +165,7 @@ NIGHTS = 'ours:\n  TOOLS: "terraform/1.9.8" # pinned\n  # later: nomad-testkit r
 SET_UP = {"main.tf": HOSTS, "pytest.ini": "[pytest]\nnomad_infrastructure = .\n", "requirements.txt": "nomad-testkit"}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("nights", "options", "review"),
     [

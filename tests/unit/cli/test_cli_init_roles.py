@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.onboarding.obstacles.ami_sets import check_ami_sets

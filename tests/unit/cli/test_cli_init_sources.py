@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_line import json_answer
+from support.command_line import json_answer
 
 from nomad_testkit.ec2.machines import old_systemd
 from nomad_testkit.onboarding.obstacles import night

@@ -8,9 +8,9 @@ from itertools import combinations
 from pathlib import Path
 
 import pytest
-from command_line import json_answer
-from configurations import write
-from pasting import paste
+from support.cases.configurations import write
+from support.command_line import json_answer
+from support.pasting import paste
 
 from nomad_testkit.ec2.vpc.network import VPC, CloudAddresses
 from nomad_testkit.files.git import git
@@ -19,7 +19,8 @@ from nomad_testkit.onboarding.obstacles import night
 from nomad_testkit.provision.terraform.variables.tfvars import in_environment
 from nomad_testkit.settings import Settings
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 HOSTS = 'variable "ami" {}\nresource "aws_instance" "nomad" { ami = var.ami }\n'
 INI = "[pytest]\nnomad_infrastructure = .\n"
@@ -59,7 +60,7 @@ def variable(*lines, condition=""):
 
 
 def test_the_values_of_a_whole_configuration_fit_each_other():
-    shutil.copytree(Path(__file__).parents[2] / "terraform/required", ".", dirs_exist_ok=True)
+    shutil.copytree(Path(__file__).parents[2] / "hosts/terraform/required", ".", dirs_exist_ok=True)
     assert init({})["obstacles"] == []
     values = written()
     vpc, subnets = IPv4Network(values["d"]), list(map(IPv4Network, values["c"]))

@@ -1,14 +1,14 @@
-"""`init` fits the workflows to a repository's git layout and pipeline. tests/runners runs them."""
+"""`init` fits the workflows to a repository's git layout and pipeline. tests/journeys/runners runs them."""
 
 import os
 from pathlib import Path
 from typing import Any
 
 import pytest
-from ci_projects import HOSTS
-from command_line import call, json_answer
-from commits import commit_all, save
-from workflows import load
+from support.command_line import call, json_answer
+from support.commits import commit_all, save
+from support.labs.ci_projects import HOSTS
+from support.labs.workflows import load
 
 from nomad_testkit.files.git import git
 from nomad_testkit.modules.bundle import examples_dir
@@ -17,7 +17,8 @@ from nomad_testkit.onboarding.obstacles import night
 from nomad_testkit.onboarding.obstacles.review import Review
 from nomad_testkit.settings.ini_files import IniFiles
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 GITHUB, GITLAB, MAIN = Path(".github/workflows/nomad.yml"), Path(".gitlab/nomad.yml"), ".gitlab-ci.yml"
 REMOTE = "include: [{project: ops/ci, file: a.yml}]\n"

@@ -5,14 +5,16 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_line import json_answer
-from commits import commit_all, save
+from support.command_line import json_answer
+from support.commits import commit_all, save
 
 from nomad_testkit.files.git import git
 from nomad_testkit.nightly.name import NAME, default_name
 from nomad_testkit.nightly.revisions import takeover
 from nomad_testkit.nightly.session import suites
 from nomad_testkit.report.origin import origin
+
+pytestmark = pytest.mark.ci
 
 WITH_AMI = {
     "pytest.ini": "[pytest]\nnomad_infrastructure = cluster\nnomad_template = a.pkr.hcl\n",

@@ -13,11 +13,11 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from command_line import call, json_answer
-from commits import save
-from eventually import eventually
-from made_nights import Nights
-from moto_account import snapshots
+from support.command_line import call, json_answer
+from support.commits import save
+from support.eventually import eventually
+from support.fakes.made_nights import Nights
+from support.fakes.moto_account import snapshots
 
 from nomad_testkit.amis import keep as nightly_amis
 from nomad_testkit.amis.recipe import Recipe
@@ -34,6 +34,8 @@ from nomad_testkit.runs.tags import PROMOTED_TAG
 from nomad_testkit.substitutions import unused_image
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
 from nomad_testkit.targets.embedded import capacity
+
+pytestmark = pytest.mark.ci
 
 
 def test_a_rollout_starts_from_the_last_night_that_passed(nights: Nights) -> None:

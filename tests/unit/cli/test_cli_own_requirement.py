@@ -4,8 +4,8 @@ import json
 from pathlib import Path
 
 import pytest
-from command_line import call, json_answer
 from packaging.requirements import Requirement
+from support.command_line import call, json_answer
 
 import nomad_testkit
 from nomad_testkit.onboarding.own_requirement import own_requirement

@@ -5,8 +5,8 @@ import logging
 from typing import Any
 
 import pytest
-from account_run import AccountTarget, left_up
-from command_line import call
+from support.command_line import call
+from support.fakes.account_run import AccountTarget, left_up
 
 from nomad_testkit.cli.group import progress
 from nomad_testkit.deployment import log_progress, teardown

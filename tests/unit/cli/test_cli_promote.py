@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_lab import AMI, CREDENTIALS, Lab, cloud_lab, refused
-from aws_user import ACCOUNT, be_a_user
 from botocore.client import BaseClient
-from command_line import call, json_answer
+from support.command_line import call, json_answer
+from support.fakes.aws_user import ACCOUNT, be_a_user
+from support.labs.api_lab import AMI, CREDENTIALS, Lab, cloud_lab, refused
 
 from nomad_testkit.amis import keep
 from nomad_testkit.amis.build import keep_image
@@ -26,7 +26,8 @@ from nomad_testkit.targets.aws.policy import policy_text
 from nomad_testkit.targets.base import find_image, snapshots_of
 from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 NUMBERS = count()
 WRITES = ("CreateTags", "DeleteTags", "CopyImage", "PutParameter")

@@ -10,8 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from command_line import call, json_answer
-from commits import commit_all, encrypt_in_git, save
+from support.command_line import call, json_answer
+from support.commits import commit_all, encrypt_in_git, save
 
 from nomad_testkit.bundled_suites import UPGRADE
 from nomad_testkit.errors import ExampleError, TestkitError
@@ -29,6 +29,8 @@ from nomad_testkit.report.model import TestRecord
 from nomad_testkit.results.result import DEFECT, FAILED, STEP, Result
 from nomad_testkit.scenarios.rollout.change import UNDEPLOYABLE
 from nomad_testkit.scenarios.rollout.upgrade import ROUTE
+
+pytestmark = pytest.mark.ci
 
 MAIN = 'variable "ami_id" {}\nresource "aws_instance" "nomad" { ami = var.ami_id }\n'
 READ = ("boot.sh", "class", "defect", "outage", "dead", "deselected", "route")
@@ -685,7 +687,6 @@ def test_a_fault_of_the_branch_replaces_the_last_verdict(nights, files, options)
     assert after["review/night.json"] == after["night.json"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     "bad", [{"infra/dead": "", "infra/class": "big"}, {"infra/defect": "slow", "infra/class": "big"}]
 )
@@ -707,7 +708,6 @@ def test_reverting_what_made_the_nights_red_needs_no_acceptance(nights, bad):
     assert not review({"infra/boot.sh": "more than a revert"}, exits=1)["review"]["revert"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("is_fixed", "exits"), [(False, 0), (True, 1)])
 def test_a_revert_inherits_only_the_failures_of_its_own_base(nights, is_fixed, exits):
     nights.night(True)

@@ -3,9 +3,9 @@
 from pathlib import Path
 
 import pytest
-from account_run import HERE, AccountTarget, launch, left_up
-from command_line import call, json_answer
-from faulty_api import REFUSED, faults, refusal
+from support.command_line import call, json_answer
+from support.fakes.account_run import HERE, AccountTarget, launch, left_up
+from support.fakes.faulty_api import REFUSED, faults, refusal
 
 from nomad_testkit.cli import logs
 from nomad_testkit.ec2.access_key import AccessKey

@@ -4,7 +4,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from command_line import call, json_answer
+from support.command_line import call, json_answer
 
 from nomad_testkit.cli.bench import soak
 from nomad_testkit.wait import Deadline

@@ -4,8 +4,8 @@ import json
 from typing import Any
 
 import pytest
-from account_run import AccountTarget, left_up
-from command_line import call, json_answer
+from support.command_line import call, json_answer
+from support.fakes.account_run import AccountTarget, left_up
 
 from nomad_testkit.cli.lookup import chosen_run
 from nomad_testkit.runs.run import Run

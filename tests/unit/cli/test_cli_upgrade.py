@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_line import call
-from commits import encrypt_in_git
-from configurations import write
-from made_nights import Nights
+from support.cases.configurations import write
+from support.command_line import call
+from support.commits import encrypt_in_git
+from support.fakes.made_nights import Nights
 
 from nomad_testkit.amis.inspection.difference import FileChange
 from nomad_testkit.amis.keep import COMMIT_TAG
@@ -17,6 +17,8 @@ from nomad_testkit.files.git import git
 from nomad_testkit.nightly import preflight
 from nomad_testkit.nightly.session import launcher, suites
 from nomad_testkit.report.model import RunReport, TestRecord
+
+pytestmark = pytest.mark.ci
 
 MAIN = """variable "ami_id" {}
 variable "size" { default = 1 }

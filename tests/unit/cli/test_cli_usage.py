@@ -4,7 +4,7 @@ import shlex
 from pathlib import Path
 
 import pytest
-from command_line import call
+from support.command_line import call
 
 from nomad_testkit.cli import main
 from nomad_testkit.cli.purposes import PURPOSES

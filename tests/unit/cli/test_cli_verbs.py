@@ -9,9 +9,9 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from account_run import AccountTarget, left_up
-from command_line import call, json_answer
-from verdicts import Scripted
+from support.cases.verdicts import Scripted
+from support.command_line import call, json_answer
+from support.fakes.account_run import AccountTarget, left_up
 
 from nomad_testkit.agents.clients.session import AgentSession
 from nomad_testkit.checks import CHECKS

@@ -7,12 +7,14 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from account_run import left_up
-from command_line import call
-from made_nights import Nights
-from workflows import commands, load, write_program
+from support.command_line import call
+from support.fakes.account_run import left_up
+from support.fakes.made_nights import Nights
+from support.labs.workflows import commands, load, write_program
 
 from nomad_testkit.modules.bundle import examples_dir
+
+pytestmark = pytest.mark.ci
 
 
 def test_each_jobs_sweep_waits_for_a_teardown(monkeypatch: pytest.MonkeyPatch) -> None:

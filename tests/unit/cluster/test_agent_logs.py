@@ -8,8 +8,8 @@ from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
-from eventually import SECONDS
-from local_server import QuietHandler, serving
+from support.eventually import SECONDS
+from support.fakes.local_server import QuietHandler, serving
 
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.cluster.cluster import Cluster

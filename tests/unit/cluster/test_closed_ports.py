@@ -6,8 +6,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from api_lab import Lab, cloud_lab
 from botocore.exceptions import ClientError
+from support.labs.api_lab import Lab, cloud_lab
 
 from nomad_testkit.cluster.missing_rules import missing_rules
 from nomad_testkit.examples.roles import Roles

@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from eventually import SECONDS, eventually
+from support.eventually import SECONDS, eventually
 
 from nomad_testkit.cluster import scripts
 from nomad_testkit.cluster.scripts import environment_of, script_command, why_it_fails

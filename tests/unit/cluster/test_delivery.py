@@ -1,12 +1,12 @@
-"""Secrets on their way to a host; tests/encrypted/test_encrypted.py has that nobody else there can read them."""
+"""Secrets on their way to a host; tests/hosts/encrypted/test_encrypted.py has that nobody else there can read them."""
 
 import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
-from fault_lab import ROLES
-from recording_host import RecordingHost
+from support.fakes.recording_host import RecordingHost
+from support.labs.fault_lab import ROLES
 
 from nomad_testkit.cluster import delivery
 from nomad_testkit.cluster.delivery import deliver

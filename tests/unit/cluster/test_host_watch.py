@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from eventually import eventually
+from support.eventually import eventually
 
 from nomad_testkit.cluster import host_watch
 from nomad_testkit.cluster.host import UnitState

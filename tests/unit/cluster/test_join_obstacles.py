@@ -5,7 +5,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from fake_clock import Clock
+from support.fakes.fake_clock import Clock
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.cluster import join_obstacles

@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from eventually import SECONDS
+from support.eventually import SECONDS
 
 from nomad_testkit.cluster import shell_environment
 from nomad_testkit.cluster.secrets import NOMAD_MANAGEMENT

@@ -4,8 +4,8 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
-from fault_lab import cluster_of
-from recording_host import RecordingHost
+from support.fakes.recording_host import RecordingHost
+from support.labs.fault_lab import cluster_of
 
 from nomad_testkit import Cluster
 

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from snapshots import snapshot
+from support.fakes.snapshots import snapshot
 
 from nomad_testkit.agents.clients.snapshots import check_snapshot
 from nomad_testkit.errors import UsageError

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from detectors.case import host, stub
-from eventually import eventually
+from support.detectors.case import host, stub
+from support.eventually import eventually
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.installation import Installation

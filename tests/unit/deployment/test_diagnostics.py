@@ -1,6 +1,6 @@
 """Evidence: what is collected, and that nothing stops it or makes it last.
 
-tests/encrypted/test_encrypted.py has that it shows no secret.
+tests/hosts/encrypted/test_encrypted.py has that it shows no secret.
 """
 
 import json
@@ -91,7 +91,7 @@ def test_of_a_long_log_the_end_is_kept(size: int, tmp_path: Path) -> None:
 
 
 def test_every_host_tells_everything(tmp_path: Path) -> None:
-    """tests/colocated/test_teardown.py looks into the files."""
+    """tests/hosts/colocated/test_teardown.py looks into the files."""
     folder = gathered(tmp_path, FakeHost("i-1"), FakeHost("i-2"), console="console of")
     assert {name for name in files(folder) if not name.startswith("servers-0-i-1/")} == {
         "hosts.json",

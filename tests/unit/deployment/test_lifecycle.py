@@ -1,6 +1,7 @@
 """The order of a deployment's life, whatever fails in it; what creates and what destroys are fakes.
 
-tests/colocated/test_teardown.py has the signals, and tests/colocated/test_pytest_behaviour.py a cluster that is kept.
+tests/hosts/colocated/test_teardown.py has the signals, and tests/hosts/colocated/test_pytest_behaviour.py a cluster
+that is kept.
 """
 
 import io

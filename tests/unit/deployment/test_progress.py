@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from fake_clock import Clock
-from fake_clusters import FAKES, deployments_alone
 from rich.console import Console
-from terminals import FakeTerminal, terminal
+from support.fakes.fake_clock import Clock
+from support.fakes.fake_clusters import FAKES, deployments_alone
+from support.fakes.terminals import FakeTerminal, terminal
 
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY, USER_DATA
 from nomad_testkit.deployment.boot import HEARTBEAT_SECONDS, Boot
@@ -282,7 +282,7 @@ def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytes
 PYTEST = [sys.executable, "-m", "pytest", "-p", "nomad_testkit.plugin", "-p", "no:cacheprovider"]
 
 
-@pytest.mark.integration
+@pytest.mark.ci
 @pytest.mark.parametrize("capture", ["fd", "no"])
 def test_pytest_shows_it_live_and_captures_as_before(project: pytest.Pytester, capture: str) -> None:
     with terminal(columns=120) as screen:
@@ -298,7 +298,7 @@ def test_pytest_shows_it_live_and_captures_as_before(project: pytest.Pytester, c
     assert captured == (capture != "no")
 
 
-@pytest.mark.integration
+@pytest.mark.ci
 def test_ctrl_c_leaves_the_terminal_in_order(project: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FAIL_DEPLOYMENT", "1")
     with terminal(columns=120) as screen:
@@ -310,6 +310,7 @@ def test_ctrl_c_leaves_the_terminal_in_order(project: pytest.Pytester, monkeypat
     assert not screen.hid_its_cursor
 
 
+@pytest.mark.ci
 def test_what_a_test_waits_for_is_shown_below_its_line_and_vanishes(project: pytest.Pytester) -> None:
     project.makepyfile(
         test_some="""

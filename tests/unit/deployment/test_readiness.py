@@ -10,8 +10,8 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 from botocore.exceptions import ConnectionClosedError, NoCredentialsError
-from eventually import eventually
-from faulty_api import REFUSED, THROTTLED, refusal
+from support.eventually import eventually
+from support.fakes.faulty_api import REFUSED, THROTTLED, refusal
 
 from nomad_testkit.cluster import host_watch, waiting_user_data
 from nomad_testkit.cluster.state import joined_consul, ready_in_nomad

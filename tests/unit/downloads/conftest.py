@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 import trustme
-from fake_conda import FakeConda
-from file_site import FileSite, file_site
-from release_keys import SigningKeys
+from support.fakes.fake_conda import FakeConda
+from support.fakes.file_site import FileSite, file_site
+from support.fakes.release_keys import SigningKeys
 
 
 @pytest.fixture(autouse=True)

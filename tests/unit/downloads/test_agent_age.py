@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from file_site import FileSite
+from support.fakes.file_site import FileSite
 
 from nomad_testkit.downloads.agents import age, release
 from nomad_testkit.settings import Settings

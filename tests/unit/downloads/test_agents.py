@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 import requests
-from eventually import SECONDS, eventually
-from fake_conda import FakeConda
-from fake_releases import ELSEWHERE, HERE, program, publish, publish_zip
-from file_site import BREAKS_OFF, SILENT, STALLS, FileSite
+from support.eventually import SECONDS, eventually
+from support.fakes.fake_conda import FakeConda
+from support.fakes.fake_releases import ELSEWHERE, HERE, program, publish, publish_zip
+from support.fakes.file_site import BREAKS_OFF, SILENT, STALLS, FileSite
 
 from nomad_testkit.downloads import retries as downloads
 from nomad_testkit.downloads.agents import (

@@ -13,7 +13,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from eventually import eventually
+from support.eventually import eventually
 
 from nomad_testkit.downloads import apt_sources
 from nomad_testkit.downloads import base_image as module

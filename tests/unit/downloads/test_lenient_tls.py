@@ -15,7 +15,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from file_site import file_site
+from support.fakes.file_site import file_site
 
 from nomad_testkit.downloads.agents import release
 from nomad_testkit.downloads.tls import tls_context

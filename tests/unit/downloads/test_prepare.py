@@ -7,11 +7,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from eventually import SECONDS
-from fake_conda import FakeConda
-from fake_releases import program, publish
-from file_site import FileSite
 from packaging.requirements import Requirement
+from support.eventually import SECONDS
+from support.fakes.fake_conda import FakeConda
+from support.fakes.fake_releases import program, publish
+from support.fakes.file_site import FileSite
 
 from nomad_testkit import setup
 from nomad_testkit.downloads import base_image, prepare

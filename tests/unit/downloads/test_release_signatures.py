@@ -7,8 +7,8 @@ from pathlib import Path
 
 import host_signature
 import pytest
-from file_site import FileSite
-from release_keys import SigningKeys
+from support.fakes.file_site import FileSite
+from support.fakes.release_keys import SigningKeys
 
 from nomad_testkit.downloads.agents import get_agent, preflight
 from nomad_testkit.downloads.agents.release import published_sha256, zip_name

@@ -3,11 +3,11 @@
 from pathlib import Path
 
 import pytest
-from fake_conda import FakeConda
-from fake_releases import HERE, program, publish, publish_opentofu
-from file_site import FileSite
 from pysequoia import Cert
-from release_keys import SigningKeys
+from support.fakes.fake_conda import FakeConda
+from support.fakes.fake_releases import HERE, program, publish, publish_opentofu
+from support.fakes.file_site import FileSite
+from support.fakes.release_keys import SigningKeys
 
 from nomad_testkit.downloads.agents import release
 from nomad_testkit.downloads.agents.tools import ToolUnavailable, cached_tool, get_tool

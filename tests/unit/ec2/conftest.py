@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 if TYPE_CHECKING:
-    from api_lab import Lab
+    from support.labs.api_lab import Lab
 
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    from api_lab import cloud_lab  # which imports moto
+    from support.labs.api_lab import cloud_lab  # which imports moto
 
     with cloud_lab() as served:
         yield served

@@ -13,9 +13,9 @@ from unittest.mock import Mock
 
 import moto.core.responses as core_responses
 import pytest
-from api_lab import AMI, PUBLIC_KEY, SESSION, Lab, cloud_lab, refused
-from eventually import eventually
 from moto.core.serialize import EC2Serializer, XFormedAttributePicker
+from support.eventually import eventually
+from support.labs.api_lab import AMI, PUBLIC_KEY, SESSION, Lab, cloud_lab, refused
 from werkzeug.test import Client
 from werkzeug.wrappers import Response
 
@@ -26,7 +26,7 @@ from nomad_testkit.ec2.imds import metadata
 from nomad_testkit.ec2.machines.layers import LocalImage
 from nomad_testkit.errors import Ec2Error
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
 
 
 def become(lab: Lab, image_id: str, state: str) -> dict[str, Any]:
@@ -445,7 +445,7 @@ def test_an_ami_is_found_by_its_public_parameter() -> None:
 
 
 def test_commands_run_on_the_instances_that_they_name(lab: Lab) -> None:
-    """tests/ec2/test_instance.py runs one on a host."""
+    """tests/hosts/ec2/test_instance.py runs one on a host."""
     ssm, first, second = lab.client("ssm"), lab.running(), lab.running()
     shell = {"DocumentName": "AWS-RunShellScript"}
 

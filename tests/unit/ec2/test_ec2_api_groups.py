@@ -9,8 +9,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_lab import AMI, Lab, refused
-from eventually import eventually
+from support.eventually import eventually
+from support.labs.api_lab import AMI, Lab, refused
 
 from nomad_testkit.ec2.api.lifecycle_hooks import LifecycleActions
 from nomad_testkit.ec2.api.zone_balancing import spread, surplus
@@ -20,7 +20,7 @@ TARGET_STATE = "meta-data/autoscaling/target-lifecycle-state"
 
 
 def test_a_group_launches_from_its_template_and_balances_zones(lab: Lab) -> None:
-    """tests/ec2/test_module_variables.py looks at further properties of a group's instances."""
+    """tests/hosts/ec2/test_module_variables.py looks at further properties of a group's instances."""
     of_the_template = [{"Key": "from", "Value": "template"}, {"Key": "b", "Value": "1"}]
     template = lab.template(
         UserData=base64.b64encode(b"#!/bin/sh\nexit 0\n").decode(),

@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from api_lab import AMI, Lab, refused
-from eventually import eventually
+from support.eventually import eventually
+from support.labs.api_lab import AMI, Lab, refused
 
 
 def imported(lab: Lab, operation: str, content: bytes) -> dict[str, Any]:

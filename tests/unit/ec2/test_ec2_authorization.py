@@ -4,7 +4,7 @@ import json
 from typing import Any
 
 import pytest
-from api_lab import AMI, REGION, Lab, refused
+from support.labs.api_lab import AMI, REGION, Lab, refused
 
 from nomad_testkit.modules.iam_policies import ec2_trust
 from nomad_testkit.targets.aws.account import Identity

@@ -3,7 +3,7 @@
 import importlib
 
 import pytest
-from moto_account import moto_account
+from support.fakes.moto_account import moto_account
 
 
 def test_a_plain_mock_stores_a_parameter(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from cryptography import x509
-from local_server import QuietHandler, serving
+from support.fakes.local_server import QuietHandler, serving
 
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
 

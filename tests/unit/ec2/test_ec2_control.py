@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from forked import forked
+from support.forked import forked
 
 from nomad_testkit.ec2.access_key import AccessKey
 from nomad_testkit.ec2.control import SOCKET, CloudConfig, Connection

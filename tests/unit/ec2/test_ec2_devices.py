@@ -1,4 +1,7 @@
-"""The devices of hosts with version 2 of cgroups; tests/ec2/test_isolation.py has those of this machine's version."""
+"""The devices of hosts with version 2 of cgroups.
+
+tests/hosts/ec2/test_isolation.py has those of this machine's version.
+"""
 
 import struct
 

@@ -8,7 +8,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
 import pytest
-from api_lab import Lab
+from support.labs.api_lab import Lab
 
 from nomad_testkit.ec2.api import downloads
 from nomad_testkit.ec2.machines.spec import NO_EGRESS

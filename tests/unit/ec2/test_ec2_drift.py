@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from api_lab import AMI, Lab, cloud_lab, refused
+from support.labs.api_lab import AMI, Lab, cloud_lab, refused
 
 TAGS = [{"Key": "team", "Value": "platform"}]
 

@@ -1,4 +1,4 @@
-"""What an instance's disk gets if its image was not made for the embedded EC2; tests/images boots such images."""
+"""What an instance's disk gets if its image was not made for the embedded EC2; tests/hosts/images boots such images."""
 
 import os
 from pathlib import Path

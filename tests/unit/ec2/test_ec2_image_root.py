@@ -1,4 +1,7 @@
-"""Reading and writing below an image's root; tests/ec2/test_isolation.py makes an image of a disk full of links."""
+"""Reading and writing below an image's root.
+
+tests/hosts/ec2/test_isolation.py makes an image of a disk full of links.
+"""
 
 import os
 import subprocess
@@ -38,10 +41,10 @@ def contents(folder: Path) -> dict[str, str]:
     return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("way", ["absolute", "relative"])
 @pytest.mark.parametrize("link", sorted(set(LINKS)))
 @pytest.mark.parametrize("there", [True, False], ids=["leads somewhere in the image", "leads nowhere"])
-@pytest.mark.integration
 def test_no_link_leads_out_of_an_image(link: str, way: str, there: bool, image: Path, victim: Path) -> None:
     for name in {str(victim), f"{victim}/{link}"} if there else ():
         (image / name.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)

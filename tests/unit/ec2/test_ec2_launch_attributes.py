@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_lab import AMI, DEBIAN, Lab, cloud_lab, refused
 from botocore.config import Config
+from support.labs.api_lab import AMI, DEBIAN, Lab, cloud_lab, refused
 
 from nomad_testkit.amis.export import exported
 from nomad_testkit.downloads.source_images.catalogue import launch_attributes

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_lab import AMI, PUBLIC_KEY, Lab, cloud_lab, refused
-from aws_user import settings_for
-from seen_calls import busy_example
+from support.fakes.aws_user import settings_for
+from support.fakes.seen_calls import busy_example
+from support.labs.api_lab import AMI, PUBLIC_KEY, Lab, cloud_lab, refused
 
 from nomad_testkit.cluster.groups import group_activities
 from nomad_testkit.cluster.missing_rules import missing_rules
@@ -33,7 +33,7 @@ POLICY = json.loads(policy_file().read_text())
 RUN = "nt-20260101-00000a"
 ROLES = Roles(("servers",), ("servers",), ("clients",))
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
+pytestmark = [pytest.mark.ci, pytest.mark.usefixtures("aws_user")]
 
 
 def without(sid: str, action: str) -> str:

@@ -6,9 +6,9 @@ from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
-from api_lab import AMI, Lab, refused
 from dnslib import QTYPE, RCODE, DNSRecord
-from eventually import eventually
+from support.eventually import eventually
+from support.labs.api_lab import AMI, Lab, refused
 
 from nomad_testkit.ec2.access_key import AccessKey
 from nomad_testkit.ec2.balancers import registry

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_lab import PUBLIC_KEY, Lab, cloud_lab
 from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization.pkcs7 import load_pem_pkcs7_certificates
-from fake_clock import Clock
+from support.fakes.fake_clock import Clock
+from support.labs.api_lab import PUBLIC_KEY, Lab, cloud_lab
 
 from nomad_testkit.ec2.imds.server import VERSIONS, MetadataService, TokenMint
 from nomad_testkit.ec2.machines.spec import InstanceView
@@ -133,7 +133,7 @@ def test_the_identity_document_is_signed(service: MetadataService, tmp_path: Pat
     ],
 )
 def test_metadata(service: MetadataService, path: str, value: str) -> None:
-    """tests/ec2/test_instance.py and test_module_variables.py have further paths."""
+    """tests/hosts/ec2/test_instance.py and test_module_variables.py have further paths."""
     assert get(service, f"/latest/meta-data/{path}") == value
     assert get(service, f"/2009-04-04/meta-data/{path}") == value
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from earlier_releases import ARCHIVE
+from support.archive.earlier_releases import ARCHIVE
 
 from nomad_testkit.ec2.access_key import AccessKey
 from nomad_testkit.ec2.control import DESCRIPTION, OPERATIONS, SOCKET, CloudConfig

@@ -5,7 +5,7 @@ from itertools import count
 from typing import Any
 
 import pytest
-from api_lab import AMI, DEBIAN, Lab, cloud_lab, refused
+from support.labs.api_lab import AMI, DEBIAN, Lab, cloud_lab, refused
 
 from nomad_testkit.ec2.api.refusals import Refusal
 from nomad_testkit.ec2.machines.layers import LocalImage

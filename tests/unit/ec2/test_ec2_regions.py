@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from api_lab import REGION, Lab
+from support.labs.api_lab import REGION, Lab
 
 OWN, OTHER = {REGION: "opt-in-not-required"}, {"sa-east-1": "not-opted-in"}
 IN_SOUTH_AMERICA = [{"Name": "region-name", "Values": ["sa-east-*"]}]

@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from api_lab import Lab, cloud_lab, refused
 from botocore.config import Config
 from botocore.exceptions import ConnectionClosedError
-from eventually import eventually
+from support.eventually import eventually
+from support.labs.api_lab import Lab, cloud_lab, refused
 
 from nomad_testkit.ec2.api import retries
 from nomad_testkit.ec2.api_failures import LOG_FORMAT, failures_in

@@ -3,9 +3,9 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from api_lab import Lab, refused
-from eventually import eventually
 from moto.autoscaling.exceptions import ValidationError
+from support.eventually import eventually
+from support.labs.api_lab import Lab, refused
 
 from nomad_testkit.ec2.api.hardware import Alarm
 from nomad_testkit.ec2.api.scheduled_actions import next_time

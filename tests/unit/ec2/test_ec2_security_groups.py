@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from api_lab import Lab, refused
+from support.labs.api_lab import Lab, refused
 
 from nomad_testkit.ec2.vpc.network import API_ADDRESS
 from nomad_testkit.ec2.vpc.security_groups import Rule, SecurityGroups
@@ -24,7 +24,7 @@ S3 = "com.amazonaws.us-east-1.s3"
     ],
 )
 def test_rules_that_no_traffic_shows(rule: Rule, line: str) -> None:
-    """tests/ec2/test_security_groups.py has the traffic that other rules let through."""
+    """tests/hosts/ec2/test_security_groups.py has the traffic that other rules let through."""
     text = SecurityGroups({"172.31.0.4": frozenset({"sg-1"})}, {"sg-1": (rule,)}).ruleset()
     chain = text.partition("chain inbound_sg_1 {")[2].partition("}")[0]
     assert chain.strip() == line
@@ -99,7 +99,7 @@ def test_rules_are_in_force_when_the_call_returns(lab: Lab) -> None:
 
 
 def test_an_instance_has_the_groups_of_its_first_interface(lab: Lab) -> None:
-    """tests/ec2/test_security_groups.py changes the groups of both."""
+    """tests/hosts/ec2/test_security_groups.py changes the groups of both."""
     one = lab.security_group("one")
     made = lab.ec2.create_network_interface(SubnetId=lab.three[0], Groups=[one])["NetworkInterface"]
     first = [{"DeviceIndex": 0, "NetworkInterfaceId": made["NetworkInterfaceId"]}]

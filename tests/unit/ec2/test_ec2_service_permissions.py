@@ -4,9 +4,9 @@ import json
 from pathlib import Path
 from typing import Any
 
-from api_lab import REGION, SESSION, Lab, refused
 from botocore.config import Config
 from botocore.exceptions import ClientError
+from support.labs.api_lab import REGION, SESSION, Lab, refused
 
 from nomad_testkit.ec2.aws_proxy import aws_proxy
 

@@ -16,18 +16,19 @@ from unittest.mock import Mock
 
 import moto
 import pytest
-from api_lab import AMI, Lab, refused
 from botocore.config import Config
 from botocore.model import ServiceModel
 from botocore.serialize import create_serializer
 from moto.backends import get_backend
 from moto.events import notifications
+from support.labs.api_lab import AMI, Lab, refused
 
 from nomad_testkit.ec2.api import later_services
 from nomad_testkit.ec2.aws_services import SERVICES
 from nomad_testkit.ec2.stand_in import StandIn
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 CBOR = "smithy-rpc-v2-cbor"
 LISTINGS = {
@@ -72,13 +73,13 @@ def test_every_service_answers_and_checks_signature_region_and_permission(lab: L
 def test_the_start_loads_no_later_service_and_parses_no_policy_of_aws() -> None:
     script = """
 import sys
-from api_lab import AMI, cloud_lab
+from support.labs.api_lab import AMI, cloud_lab
 from nomad_testkit.ec2.api import iam
 with cloud_lab() as lab:
     lab.profile()
     print(iam._aws_policies.cache_info().currsize, *sys.modules)
 """
-    support = Path(__file__).parents[2] / "support"
+    support = Path(__file__).parents[2]
     parsed, *modules = subprocess.check_output([sys.executable, "-c", script], cwd=support, text=True).split()
     assert parsed == "0"
     assert not {f"moto.{name}.models" for name in ("secretsmanager", "sqs", "dynamodb", "ssm", "ecr")} & {*modules}

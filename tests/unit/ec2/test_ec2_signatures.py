@@ -9,10 +9,10 @@ from urllib.parse import urlencode
 
 import pytest
 import requests
-from api_lab import CREDENTIALS, REGION, Lab, cloud_lab, refused
 from botocore import auth
 from botocore.awsrequest import AWSPreparedRequest, AWSRequest
 from botocore.credentials import Credentials as Signing
+from support.labs.api_lab import CREDENTIALS, REGION, Lab, cloud_lab, refused
 
 from nomad_testkit.ec2.access_key import AccessKey
 

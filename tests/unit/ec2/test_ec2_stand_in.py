@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from api_lab import AMI, DEBIAN, Lab, cloud_lab, refused
 from botocore.config import Config
-from source_lab import target_of
+from support.labs.api_lab import AMI, DEBIAN, Lab, cloud_lab, refused
+from support.labs.source_lab import target_of
 
 from nomad_testkit.audit.facts import Cloud
 from nomad_testkit.downloads.source_images.lookup import Lookup

@@ -7,9 +7,9 @@ from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
-from api_lab import AMI, PUBLIC_KEY, Lab
-from moto_account import RUN, RUN_TAG
-from terraform_leftovers import Leftovers, contents
+from support.fakes.moto_account import RUN, RUN_TAG
+from support.fakes.terraform_leftovers import Leftovers, contents
+from support.labs.api_lab import AMI, PUBLIC_KEY, Lab
 
 from nomad_testkit.errors import TeardownError
 from nomad_testkit.sweep.destroy import sweep
@@ -17,7 +17,7 @@ from nomad_testkit.sweep.tag_search import Scope
 from nomad_testkit.targets.aws.policy import policy_file
 from nomad_testkit.wait import Deadline
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
 
 
 @pytest.fixture

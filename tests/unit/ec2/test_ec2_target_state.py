@@ -1,6 +1,6 @@
 """What an instance of an auto scaling group reads of its fate while it shuts down."""
 
-from api_lab import Lab
+from support.labs.api_lab import Lab
 
 TARGET_STATE = "meta-data/autoscaling/target-lifecycle-state"
 

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from api_lab import Lab, refused
+from support.labs.api_lab import Lab, refused
 
 from nomad_testkit.ec2.vpc.security_groups import Rule
 from nomad_testkit.ec2.vpc.subnets import AclEntry, SubnetAcl, Subnets

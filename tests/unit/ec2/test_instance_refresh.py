@@ -6,12 +6,13 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_lab import Lab, refused
-from eventually import eventually
+from support.eventually import eventually
+from support.labs.api_lab import Lab, refused
 
 from nomad_testkit.ec2.api import instance_refresh
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 GROUP = {"AutoScalingGroupName": "group"}
 HOUR = 3600

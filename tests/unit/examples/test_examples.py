@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from example_folders import TOML, write_example
+from support.cases.example_folders import TOML, write_example
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.examples.example import Example

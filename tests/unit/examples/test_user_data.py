@@ -4,7 +4,7 @@ import gzip
 from pathlib import Path
 
 import pytest
-from example_folders import write_example
+from support.cases.example_folders import write_example
 
 from nomad_testkit import Example
 from nomad_testkit.errors import ExampleError

@@ -6,7 +6,7 @@ from contextlib import closing
 from typing import cast
 
 import pytest
-from fake_clock import Clock
+from support.fakes.fake_clock import Clock
 
 from nomad_testkit.faults.delay_packets import DelayQueue, pass_on
 

@@ -7,8 +7,8 @@ from typing import Any
 from unittest.mock import MagicMock, Mock
 
 import pytest
-from fault_lab import cluster_of, recording_hosts, refused
-from recording_host import RecordingHost
+from support.fakes.recording_host import RecordingHost
+from support.labs.fault_lab import cluster_of, recording_hosts, refused
 
 from nomad_testkit.agents.installation import SCRIPT
 from nomad_testkit.cluster.cluster import Cluster

@@ -14,8 +14,8 @@ from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
-from fault_lab import cluster_of, recording_hosts
-from recording_host import RecordingHost
+from support.fakes.recording_host import RecordingHost
+from support.labs.fault_lab import cluster_of, recording_hosts
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.errors import FaultError

@@ -6,9 +6,9 @@ from functools import partial
 from typing import Any
 
 import pytest
-from fake_clock import Clock
-from fault_lab import cluster_of, refused
-from recording_host import RecordingHost
+from support.fakes.fake_clock import Clock
+from support.fakes.recording_host import RecordingHost
+from support.labs.fault_lab import cluster_of, refused
 
 from nomad_testkit.cluster.host import UnitState
 from nomad_testkit.faults import Faults

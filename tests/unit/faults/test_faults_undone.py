@@ -7,8 +7,8 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 from botocore.exceptions import ClientError, EndpointConnectionError
-from fault_lab import cluster_of, recording_hosts, refused
-from recording_host import RecordingHost
+from support.fakes.recording_host import RecordingHost
+from support.labs.fault_lab import cluster_of, recording_hosts, refused
 
 from nomad_testkit.errors import FaultError, HostError, UsageError
 from nomad_testkit.faults import Fault, Faults

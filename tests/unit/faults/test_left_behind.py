@@ -4,7 +4,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from moto_account import RUN, launch, moto_account, of_run
+from support.fakes.moto_account import RUN, launch, moto_account, of_run
 
 from nomad_testkit.ec2.machines.spec import QEMU, RUNTIME_TAG
 from nomad_testkit.errors import FaultError, TestkitError

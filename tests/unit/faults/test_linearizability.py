@@ -10,9 +10,9 @@ from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
-from kv_lab import CHECK, QUICK, Lab, without_pauses  # noqa: F401
-from kv_stores import Interrupted, MemoryStore
-from local_server import QuietHandler, serving
+from support.fakes.kv_stores import Interrupted, MemoryStore
+from support.fakes.local_server import QuietHandler, serving
+from support.labs.kv_lab import CHECK, QUICK, Lab, without_pauses  # noqa: F401
 
 from nomad_testkit.agents.clients.consul import ConsulClient
 from nomad_testkit.errors import AgentApiError, CheckFailed, FaultError, UsageError, WaitTimeout
@@ -118,7 +118,7 @@ def test_a_seed_stands_for_one_sequence() -> None:
 
 @pytest.fixture
 def lab(monkeypatch: pytest.MonkeyPatch) -> Lab:
-    """With a checker that accepts every history; the real one needs Go, and is tested in tests/tools."""
+    """With a checker that accepts every history; the real one needs Go, and is tested in tests/hosts/tools."""
     monkeypatch.setattr(f"{CHECK}.get_checker", lambda *_: Path("checker"))
     monkeypatch.setattr(f"{CHECK}.check_history", lambda *_, **__: Judgement("ok", 3, 100, {}, (), 0.1))
     return Lab(MemoryStore())
@@ -234,7 +234,7 @@ def project(pytester: pytest.Pytester) -> pytest.Pytester:
     return pytester
 
 
-@pytest.mark.integration
+@pytest.mark.ci
 @pytest.mark.parametrize("args", [(), ("-n", "1")])
 def test_a_fresh_seed_is_shown_and_its_command_replays_it(project: pytest.Pytester, args: tuple[str, ...]) -> None:
     result = project.runpytest_subprocess("test_some.py", *args, "--nomad-fault-time", "5", "-k", "1")

@@ -7,7 +7,7 @@ from typing import Any, cast
 from unittest.mock import Mock, PropertyMock
 
 import pytest
-from fault_lab import cluster_of
+from support.labs.fault_lab import cluster_of
 
 from nomad_testkit.errors import AgentApiError, BrokenError, CheckFailed, UsageError, WaitTimeout
 from nomad_testkit.faults.leader_watch import LeadershipClaim, LeaderWatch, rivals

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from commits import commit_all, encrypt_in_git, save
+from support.commits import commit_all, encrypt_in_git, save
 
 from nomad_testkit.files.git import check_out, git
 from nomad_testkit.files.git.secret_files import decrypted_files

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from forked import forked
+from support.forked import forked
 
 from nomad_testkit.files.locks import FileLock
 

@@ -3,8 +3,8 @@
 import json
 from dataclasses import asdict
 
-import made_reports
 import pytest
+from support.fakes import made_reports
 
 from nomad_testkit.files.typed_json import from_json
 from nomad_testkit.report.model import RunReport

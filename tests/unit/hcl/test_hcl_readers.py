@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit import Example
 from nomad_testkit.hcl.blocks import UNKNOWN, Block

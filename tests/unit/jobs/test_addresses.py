@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from eventually import SECONDS
+from support.eventually import SECONDS
 
 from nomad_testkit.errors import JobError, WriteRefused
 from nomad_testkit.jobs.addresses import Address, address_of

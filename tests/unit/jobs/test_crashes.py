@@ -1,4 +1,4 @@
-"""Which ends of a task count as a crash, and when; tests/colocated/test_crashing_jobs.py has real ones."""
+"""Which ends of a task count as a crash, and when; tests/hosts/colocated/test_crashing_jobs.py has real ones."""
 
 import copy
 import logging
@@ -6,8 +6,8 @@ import math
 from typing import Any
 
 import pytest
-from fake_clock import Clock
-from verdicts import broken, pending
+from support.cases.verdicts import broken, pending
+from support.fakes.fake_clock import Clock
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs import crashes, recovery

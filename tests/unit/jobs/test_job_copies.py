@@ -1,4 +1,4 @@
-"""A test's copy of a job on a cluster that others use; tests/connected/test_no_harm.py runs one."""
+"""A test's copy of a job on a cluster that others use; tests/hosts/connected/test_no_harm.py runs one."""
 
 import json
 from typing import Any

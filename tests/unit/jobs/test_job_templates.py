@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.jobs.files import JobSource
 from nomad_testkit.jobs.templates import template_kind, unrendered

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from eventually import SECONDS, eventually
+from support.eventually import SECONDS, eventually
 
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import UsageError, WaitTimeout

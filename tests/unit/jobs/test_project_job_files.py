@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 
 import pytest
-from command_line import json_answer
+from support.command_line import json_answer
 
 from nomad_testkit import Settings
 from nomad_testkit.errors import SettingsError
@@ -173,8 +173,8 @@ def test_a_job_and_its_variables_may_have_a_byte_order_mark(tmp_path: Path, valu
     assert shared_variables(job, [file], [job]) == 'tag = "1"\n'
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("cluster", [{"main.tf": HOSTS}, {}], ids=["terraform", "jobs alone"])
-@pytest.mark.integration
 def test_init_finds_the_jobs(tmp_path: Path, cluster: dict[str, str]) -> None:
     plain = write(tmp_path, dict.fromkeys(["api.nomad", "apps/a/b.nomad", "jobs/c/d.hcl", "packs/e.nomad"], JOB))
     write(tmp_path, {**cluster, "packs/f.nomad": 'job "[[ .name ]]" {\n}', "jobs/c/prod.vars.hcl": "tag = 1"})

@@ -4,7 +4,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from verdicts import broken
+from support.cases.verdicts import broken
 
 from nomad_testkit.checks import Answer, HostRef, ServiceGone, ServiceHealthy, ServiceReachable
 from nomad_testkit.checks.registration import ServiceView

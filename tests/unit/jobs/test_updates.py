@@ -1,4 +1,4 @@
-"""What an update submits; tests/shared_clusters/test_job_verbs.py runs real ones."""
+"""What an update submits; tests/hosts/shared_clusters/test_job_verbs.py runs real ones."""
 
 import copy
 import json

@@ -4,8 +4,8 @@ import json
 
 import pytest
 from consul_acl import BINDING_RULES, METHOD, ConsulAcl
-from fake_host import FakeAgent
 from host_commons import Waiting
+from support.fakes.fake_host import FakeAgent
 
 URL = "https://127.0.0.1:4646/.well-known/jwks.json"
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import drain_at_scale_in
 import pytest
-from fake_host import FakeAgent, FakeClock
 from host_metadata import Metadata
+from support.fakes.fake_host import FakeAgent, FakeClock
 
 from nomad_testkit import Example
 

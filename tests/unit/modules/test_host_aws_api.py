@@ -1,13 +1,13 @@
-"""A Consul server's wait for its tags and its group; tests/ec2 has its signed calls."""
+"""A Consul server's wait for its tags and its group; tests/hosts/ec2 has its signed calls."""
 
 from unittest.mock import Mock
 from urllib.parse import parse_qsl
 
 import pytest
-from fake_host import FakeClock
 from host_aws_api import GROUP_TAG, AwsApi, expected_servers
 from host_commons import HostFault, HttpResponse, Waiting
 from host_metadata import Credentials
+from support.fakes.fake_host import FakeClock
 
 ME = "i-0123456789abcdef0"
 TAG = ("consul-servers", "auto-join")

@@ -1,12 +1,12 @@
-"""Waiting and HTTP of the host scripts; tests/ec2/test_host_scripts_encryption.py has their TLS."""
+"""Waiting and HTTP of the host scripts; tests/hosts/ec2/test_host_scripts_encryption.py has their TLS."""
 
 import socket
 import threading
 from pathlib import Path
 
 import pytest
-from fake_host import FakeClock
 from host_commons import HostFault, HttpClient, Tls, Waiting, wait_until
+from support.fakes.fake_host import FakeClock
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import host_dns
 import install_dnsmasq
 import pytest
 import setup_systemd_resolved
-from fake_host import FakeHost
+from support.fakes.fake_host import FakeHost
 
 LINK = "Global: 127.0.0.1:8600\nLink 2 (eth0): 172.31.0.2\nLink 3 (docker0):"
 

@@ -1,9 +1,9 @@
 """Reading the instance metadata service, and refusing what is not what it should be."""
 
 import pytest
-from fake_host import FakeAgent, FakeClock
 from host_commons import HostFault, Waiting
 from host_metadata import Metadata
+from support.fakes.fake_host import FakeAgent, FakeClock
 
 TOKEN = "AQAEAtoken=="
 VALUES = {

@@ -4,7 +4,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fake_host import FakeClock, FakeHost
 from host_commons import HostFault, Waiting
 from host_systemd import (
     LocalHost,
@@ -15,6 +14,7 @@ from host_systemd import (
     write_file,
     write_unit,
 )
+from support.fakes.fake_host import FakeClock, FakeHost
 
 UNIT = "consul.service"
 

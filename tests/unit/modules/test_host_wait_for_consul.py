@@ -5,8 +5,8 @@ from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
-from fake_host import FakeAgent, FakeClock
 from host_commons import Waiting
+from support.fakes.fake_host import FakeAgent, FakeClock
 from wait_for_consul import KEYRING_SECONDS, ConsulApi, main, nomad_leader
 
 

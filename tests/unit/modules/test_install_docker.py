@@ -4,7 +4,7 @@ from pathlib import Path
 
 import install_docker
 import pytest
-from fake_host import FakeHost
+from support.fakes.fake_host import FakeHost
 
 
 @pytest.mark.parametrize(("manager", "plugins"), [("apt-get", "usr/lib/cni"), ("dnf", "usr/libexec/cni")])

@@ -10,10 +10,10 @@ import host_install
 import install_consul
 import install_nomad
 import pytest
-from fake_host import FakeHost
-from file_site import FileSite, file_site
 from host_commons import HostFault
-from release_keys import SigningKeys
+from support.fakes.fake_host import FakeHost
+from support.fakes.file_site import FileSite, file_site
+from support.fakes.release_keys import SigningKeys
 
 SCRIPT = "#!/bin/sh\necho 'Consul v1.14.0'\n"
 

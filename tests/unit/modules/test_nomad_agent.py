@@ -4,9 +4,9 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from fake_host import FakeAgent
 from host_commons import Waiting
 from nomad_agent import NomadApi
+from support.fakes.fake_host import FakeAgent
 
 
 class FakeNomad(FakeAgent):
@@ -59,7 +59,7 @@ def test_a_refused_join_is_tried_again() -> None:
 
 
 def test_the_first_token_waits_for_a_leader() -> None:
-    """tests/ec2/test_host_scripts_encryption.py has that it is created once, and never another."""
+    """tests/hosts/ec2/test_host_scripts_encryption.py has that it is created once, and never another."""
     agent, _, _ = server(token=(500, "No cluster leader"))
     with pytest.raises(Waiting, match="No cluster leader"):
         agent.bootstrap_acl("secret")

@@ -1,4 +1,7 @@
-"""run-consul and run-nomad where hosts do not show it; tests/ec2/test_host_scripts.py has what their options do."""
+"""run-consul and run-nomad where hosts do not show it.
+
+tests/hosts/ec2/test_host_scripts.py has what their options do.
+"""
 
 import json
 from pathlib import Path
@@ -9,10 +12,10 @@ import nomad_options
 import pytest
 import run_consul
 import run_nomad
-from fake_host import FakeRun
 from host_commons import HostFault
 from host_discovery import retry_join
 from nomad_agent import NomadApi
+from support.fakes.fake_host import FakeRun
 
 SERVER = "--server --num-servers 3"
 

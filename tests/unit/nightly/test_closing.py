@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from judged_nights import closing_lines, facts, judged_night
+from support.fakes.judged_nights import closing_lines, facts, judged_night
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.record import Record

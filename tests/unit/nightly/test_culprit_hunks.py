@@ -6,8 +6,8 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from commits import commit_all, encrypt_in_git
-from configurations import write
+from support.cases.configurations import write
+from support.commits import commit_all, encrypt_in_git
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.nightly.culprit import of_hunks

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from ami_trees import seen, store_ami
-from command_line import call
+from support.command_line import call
+from support.fakes.ami_trees import seen, store_ami
 
 from nomad_testkit import Example, Settings
 from nomad_testkit.baseline.record import Record

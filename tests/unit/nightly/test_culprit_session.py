@@ -8,12 +8,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from ami_trees import store_ami
-from eventually import eventually
+from support.eventually import eventually
+from support.fakes.ami_trees import store_ami
 
 from nomad_testkit.nightly.culprit.session import Ended, workspace
 from nomad_testkit.plugin.night_request import TrialRequest
 from nomad_testkit.targets.embedded import imported
+
+pytestmark = pytest.mark.ci
 
 TEST = "test_cluster.py::test_agents_reload[colocated]"
 CONFTEST = """
@@ -81,7 +83,6 @@ def test_a_trial_runs_one_test_on_a_mix_and_leaves_no_trace(
     assert capfd.readouterr().out == ""
 
 
-@pytest.mark.integration
 def test_a_trials_test_waits_no_longer_than_it_may() -> None:
     with Path("conftest.py").open("a") as file:
         file.write(MEASURES)

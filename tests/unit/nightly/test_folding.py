@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from judged_nights import closing_lines, facts, judged_night
+from support.fakes.judged_nights import closing_lines, facts, judged_night
 
 from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.nightly.accepting import chosen_failures

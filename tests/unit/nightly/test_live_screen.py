@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from eventually import eventually
+from support.eventually import eventually
 
 from nomad_testkit.nightly.output import screen as screen_module
 from nomad_testkit.nightly.output.screen import LiveTests, Screen
@@ -28,7 +28,7 @@ def test_ends_once_that_is_shown():
 OPTIONS = ["--nomad-tests=test_ours.py", "--nomad-planned=nomad_tests", "--nomad-report=report.html"]
 
 
-@pytest.mark.integration
+@pytest.mark.ci
 def test_a_failure_is_shown_at_once_and_the_log_has_the_rest(pytester):
     def terminal(line):
         lines.append(line.split(maxsplit=3)[2:])
@@ -58,6 +58,7 @@ def test_the_terminal_gets_all_on_request_or_without_a_log(tmp_path, verbose, lo
     assert ("packer: connected" in lines, lines[-1]) == (is_shown, "warning: not validated")
 
 
+@pytest.mark.ci
 def test_a_reviews_session_leaves_the_ami_alone_and_expects_the_bases_failure(pytester):
     pytester.makepyfile(test_ours=OURS)
     pytester.makeconftest("import pytest\n@pytest.fixture(scope='session')\ndef nomad_target(): raise OSError")
@@ -78,6 +79,7 @@ def test_waits():
 """
 
 
+@pytest.mark.ci
 def test_a_long_wait_is_shown_while_it_lasts(pytester):
     def terminal(line):
         if "waiting   for clients ready" in line and "a-0 is missing" in line:
@@ -96,6 +98,7 @@ def test_the_plans_failure_comes_first():
     assert [line.split()[-1] for line in lines] == ["test_rollout", "test_compare", "test_reboot"]
 
 
+@pytest.mark.ci
 def test_the_log_stays_in_place_while_a_build_is_elsewhere(pytester, tmp_path, monkeypatch):
     screen = Screen(print, verbose=False)
     screen.begin_log(Path("log"))

@@ -14,6 +14,8 @@ from nomad_testkit.results.acceptances import Accepted, utc_today
 from nomad_testkit.results.accepted_file import accepted_file, add_accepted, read_accepted
 from nomad_testkit.results.verdict import Verdict, judge
 
+pytestmark = pytest.mark.ci
+
 CONFTEST = """
 def pytest_collection_modifyitems(items):
     for item in (item for item in items if item.path.parent.name == "suite"):

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from command_line import call
-from made_nights import made_nights
+from support.command_line import call
+from support.fakes.made_nights import made_nights
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.errors import PackerError

@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 
 import pytest
-from commits import commit_all, save
+from support.commits import commit_all, save
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.examples.example import Example

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from commits import save
+from support.commits import save
 
 from nomad_testkit.audit import Finding, Report
 from nomad_testkit.audit.findings import without_sizes

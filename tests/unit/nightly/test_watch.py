@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
-from commits import commit_all, save
+from support.commits import commit_all, save
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.examples.example import Example

@@ -1,9 +1,9 @@
-"""What hosts get when they are added or restored, and what is refused before. tests/operations has real ones."""
+"""What hosts get when they are added or restored, and what is refused before. tests/hosts/operations has real ones."""
 
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, shell, stub
+from support.detectors.case import cluster_of, host, shell, stub
 
 from nomad_testkit.errors import Lacking, UsageError
 from nomad_testkit.operations import Backup, backup, equipment, hosts, vault

@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from snapshots import snapshot
+from support.fakes.snapshots import snapshot
 
 from nomad_testkit.agents.clients.snapshots import check_snapshot
 from nomad_testkit.checks import Answer

@@ -6,7 +6,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from snapshots import snapshot
+from support.fakes.snapshots import snapshot
 
 from nomad_testkit.agents.credentials import Credentials
 from nomad_testkit.errors import UsageError

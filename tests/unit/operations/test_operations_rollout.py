@@ -9,8 +9,8 @@ from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
-from api_lab import AMI, DEBIAN, REGION, Lab, cloud_lab
 from botocore.exceptions import ClientError
+from support.labs.api_lab import AMI, DEBIAN, REGION, Lab, cloud_lab
 
 from nomad_testkit import Cluster, Host
 from nomad_testkit.errors import DeployError, Lacking, UsageError

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from fault_lab import cluster_of
-from recording_host import RecordingHost
+from support.fakes.recording_host import RecordingHost
+from support.labs.fault_lab import cluster_of
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host

@@ -1,11 +1,11 @@
-"""The steps that move hosts: what each refuses, changes, and plans to undo. tests/rollout takes real ones."""
+"""The steps that move hosts: what each refuses, changes, and plans to undo. tests/hosts/rollout takes real ones."""
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, refusal, repairs, stub
+from support.detectors.case import cluster_of, host, refusal, repairs, stub
 
 from nomad_testkit.errors import AgentApiError, DeployError, UsageError
 from nomad_testkit.operations import drain, joining

@@ -10,9 +10,9 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from eventually import SECONDS, eventually
-from fake_clock import Clock
-from local_server import QuietHandler, serving
+from support.eventually import SECONDS, eventually
+from support.fakes.fake_clock import Clock
+from support.fakes.local_server import QuietHandler, serving
 
 from nomad_testkit import Cluster, events
 from nomad_testkit.cluster.steps import step

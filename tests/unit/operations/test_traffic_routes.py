@@ -1,11 +1,11 @@
-"""Which instances get requests, and from where. tests/rollout sends real ones."""
+"""Which instances get requests, and from where. tests/hosts/rollout sends real ones."""
 
 import errno
 from itertools import count
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, refusal, stub
+from support.detectors.case import cluster_of, host, refusal, stub
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.operations.http_traffic import discovery, flow, routes, senders

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import requests
-from local_server import QuietHandler, serving
+from support.fakes.local_server import QuietHandler, serving
 
 from nomad_testkit.operations.http_traffic.senders import HostSender, Outcome, Request, send_directly
 from nomad_testkit.ssh import SshConnection

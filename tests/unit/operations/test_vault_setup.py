@@ -6,7 +6,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from local_server import QuietHandler, serving
+from support.fakes.local_server import QuietHandler, serving
 
 from nomad_testkit.downloads.agents import conda, release
 from nomad_testkit.downloads.agents.vault import get_vault

@@ -4,7 +4,9 @@ The folders are unusable rather than read-only, because root ignores permissions
 """
 
 import pytest
-from fake_clusters import FAKES, deployments_alone, run
+from support.fakes.fake_clusters import FAKES, deployments_alone, run
+
+pytestmark = pytest.mark.ci
 
 LONG = "/tmp/" + 300 * "x"  # nothing is made there
 MACHINES: dict[str, dict[str, str | None]] = {
@@ -33,7 +35,6 @@ def machine(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytes
     return pytester
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("environ", "args"),
     [
@@ -84,7 +85,6 @@ def test_an_error_that_cannot_be_shown_ends_only_its_own_test(machine: pytest.Py
     result.assert_outcomes(passed=1, failed=2)
 
 
-@pytest.mark.integration
 def test_workers_that_use_a_cluster_say_what_is_wrong(
     machine: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from account_run import EXAMPLE, AccountTarget, launch, left_up
+from support.fakes.account_run import EXAMPLE, AccountTarget, launch, left_up
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.examples.example import Example

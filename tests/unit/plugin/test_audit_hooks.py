@@ -5,11 +5,13 @@ import re
 import xml.etree.ElementTree as ET
 
 import pytest
-from fake_clusters import deployments_alone, log, run
 from markdown_it import MarkdownIt
-from scripted_audit import CONFTEST, HOSTILE, SECRET
+from support.fakes.fake_clusters import deployments_alone, log, run
+from support.fakes.scripted_audit import CONFTEST, HOSTILE, SECRET
 
 from nomad_testkit.audit import rules
+
+pytestmark = pytest.mark.ci
 
 # A plugin, since the fixtures of a conftest.py need not apply to tests outside of its folder.
 FIXTURES = """
@@ -51,7 +53,6 @@ def waive(project: pytest.Pytester, *lines: str) -> None:
     project.makeini("[pytest]\nnomad_audit_waivers =" + "".join(f"\n  {line}" for line in lines))
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("arguments", "selected"),
     [
@@ -67,7 +68,6 @@ def test_the_audit_runs_only_on_request(project: pytest.Pytester, arguments: tup
     assert ("test_rule[own-error]" in result.stdout.str()) == selected
 
 
-@pytest.mark.integration
 def test_findings_reach_every_report(project: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(project.path / "summary.md"))
@@ -137,7 +137,6 @@ def test_an_audit_that_checks_nothing_fails(project: pytest.Pytester, monkeypatc
     result.stdout.fnmatch_lines(["*rules could be checked from here: needs a shell*", "*no audit: see *"])
 
 
-@pytest.mark.integration
 def test_an_unknown_rule_stops_only_an_audit(project: pytest.Pytester) -> None:
     waive(project, "own-eror: Intended.")
     result = run(project, *AUDIT)

@@ -5,9 +5,11 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from fake_clusters import deployments_alone, run
+from support.fakes.fake_clusters import deployments_alone, run
 
 from nomad_testkit.plugin import topologies
+
+pytestmark = pytest.mark.ci
 
 SUITE = ("--pyargs", "nomad_testkit.suite")
 SKIPPING = """
@@ -54,7 +56,6 @@ def test_a_suite_that_was_asked_for_must_test_something(
     assert result.ret == bool(untested)
 
 
-@pytest.mark.integration
 def test_reboots_run_only_on_request_and_last(project: pytest.Pytester) -> None:
     def modules(*arguments: str) -> list[str]:
         listed = run(project, *SUITE, "--collect-only", "-q", *arguments).stdout.str()
@@ -76,7 +77,6 @@ def test_no_worker_uses_a_cluster_while_another_reboots_it() -> None:
     assert topologies.groups(items) == {0: "reboot", 2: "reboot"}
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("topology", topologies.TOPOLOGIES)
 def test_a_night_deploys_its_cluster_once(pytester: pytest.Pytester, topology: str) -> None:
     suites = (topology, "compare", "reboot")

@@ -6,12 +6,14 @@ import sys
 import tempfile
 
 import pytest
-from fake_clusters import FAKES, deployments_alone
+from support.fakes.fake_clusters import FAKES, deployments_alone
 
 from nomad_testkit.errors import Cause
 from nomad_testkit.report.causes import excerpt, last_lines
 from nomad_testkit.report.collector import Collector, PhaseFacts
 from nomad_testkit.report.model import RunReport, TestRecord
+
+pytestmark = pytest.mark.ci
 
 TESTS = """
 import pytest
@@ -101,7 +103,6 @@ def test_a_failed_deployment_keeps_its_cause(pytester: pytest.Pytester, monkeypa
     assert (failed[0].artifacts, excerpt(failed[0])) == ("/somewhere", "verdict: host i-1: unit consul failed")
 
 
-@pytest.mark.integration
 def test_the_evidence_folder_reaches_the_controller_and_a_quoted_one_does_not(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -137,7 +138,6 @@ def test_second(nomad_cluster):
 """
 
 
-@pytest.mark.integration
 def test_the_controller_tells_two_causes_of_one_check_apart(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,7 +4,9 @@ import sys
 import xml.etree.ElementTree as ET
 
 import pytest
-from fake_clusters import FAKES, deployments_alone, log, run
+from support.fakes.fake_clusters import FAKES, deployments_alone, log, run
+
+pytestmark = pytest.mark.ci
 
 TESTS = """
 import pytest
@@ -35,7 +37,6 @@ def test_fixture(broken):
 """
 
 
-@pytest.mark.integration
 def test_errors_show_the_users_lines_and_begin_with_their_cause(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -85,7 +86,6 @@ def test_later(nomad_cluster):
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("key", "passed"), [(b"\n", 1), (b"d\n", 0), (b"", 1)])
 def test_a_failing_test_is_held_with_its_cluster_until_a_key_is_pressed(
     key: bytes, passed: int, pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
@@ -111,7 +111,6 @@ def test_a_failing_test_is_held_with_its_cluster_until_a_key_is_pressed(
     refused.stderr.fnmatch_lines(["*option --nomad-pause: found -n 2, expected tests in one process*"])
 
 
-@pytest.mark.integration
 def test_github_gets_an_annotation_for_each_cause_and_a_summary(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -181,7 +180,6 @@ def test_own(nomad_settings):
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("workers", ["0", "1"])
 def test_remedies_reach_every_report_and_the_terminal_ends_with_the_causes(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, workers: str

@@ -5,13 +5,15 @@ import re
 from pathlib import Path
 
 import pytest
-from fake_clusters import deployments_alone, run
+from support.fakes.fake_clusters import deployments_alone, run
 
 from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY, RULES, rules_of
 from nomad_testkit.amis.inspection.remedies import template_lines
 from nomad_testkit.amis.packer.outline import Outline
 from nomad_testkit.suite import test_ami as suite
 from nomad_testkit.suite import test_boot
+
+pytestmark = pytest.mark.ci
 
 # A plugin, since the fixtures of a conftest.py need not apply to tests outside of its folder.
 FIXTURES = """
@@ -69,7 +71,6 @@ def night(project: pytest.Pytester, waivers: tuple[str, ...] | None, **changes: 
     return run(project, *AMI, "--nomad-report=report.html")
 
 
-@pytest.mark.integration
 def test_printed_waivers_pass_and_are_shown(project: pytest.Pytester) -> None:
     (project.path / "node.json").write_text("{}")
     ini = project.makeini("[pytest]\nnomad_template = node.json\nnomad_audit_waivers =\n    ami-kernel: Old.")
@@ -103,7 +104,6 @@ def test_no_waiver_hides_an_image_that_does_not_boot(project: pytest.Pytester) -
     result.stdout.fnmatch_lines(["*no end of the boot*"])
 
 
-@pytest.mark.integration
 def test_expired_and_unused_waivers_are_reported(project: pytest.Pytester) -> None:
     result = night(project, (f"{PACKER_KEY} until 2020-01-01: Soon.", BOTH[1], "ami-slow-boot: It was."))
     result.assert_outcomes(passed=2, failed=1, warnings=2)

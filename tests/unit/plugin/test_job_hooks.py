@@ -1,6 +1,8 @@
-"""The warning for what a test has not entered; tests/colocated/test_at_a_desk.py has the jobs of failed tests."""
+"""The warning for what a test has not entered; tests/hosts/colocated/test_at_a_desk.py has the jobs of failed tests."""
 
 import pytest
+
+pytestmark = pytest.mark.ci
 
 TESTS = """
 from unittest.mock import Mock
@@ -35,7 +37,6 @@ def test_fails_before():
 """
 
 
-@pytest.mark.integration
 def test_what_a_passing_test_never_entered_gets_a_warning(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(test_it=TESTS)
     result = pytester.runpytest("-W", "always")

@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 import pytest
-from command_line import call
+from support.command_line import call
 
 import nomad_testkit
 from nomad_testkit.settings import ENV_PREFIX, OTHERS, mistyped_variables, table
@@ -19,6 +19,7 @@ def test_every_variable_that_the_package_reads_is_known() -> None:
     assert list(mistyped_variables(ENV_PREFIX + name for name in (*OTHERS, *settings))) == []
 
 
+@pytest.mark.ci
 def test_only_a_run_with_our_fixtures_shows_the_defaults(pytester: pytest.Pytester) -> None:
     pytester.makepyfile("def test_plain(): pass\ndef test_ours(nomad_settings): pass")
     assert "nomad_testkit: " not in str(pytester.runpytest("-k", "plain").stdout)
@@ -69,6 +70,7 @@ def test_what_an_ini_file_sets_in_vain_is_reported(
     assert "hunter2" not in caplog.text
 
 
+@pytest.mark.ci
 def test_config_show_reports_it_too(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     pytester.makefile(".ini", pytest="[tool:pytest]\nnomad_example = ./terraform")
     pytester.makepyfile("def test_ours(nomad_settings): pass")
@@ -79,6 +81,7 @@ def test_config_show_reports_it_too(pytester: pytest.Pytester, monkeypatch: pyte
         assert f"found {ENV_PREFIX}AMI without a value" in output
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("option", ["ami", "from-ami", "example", "attach", "jobs", "nomad-version"])
 def test_an_empty_option_that_says_what_is_tested_is_refused(option: str, pytester: pytest.Pytester) -> None:
     result = pytester.runpytest("--collect-only", f"--nomad-{option}=")

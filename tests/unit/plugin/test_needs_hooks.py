@@ -1,7 +1,7 @@
 """The marker nomad_needs skips a test before its fixtures use a cluster that lacks something."""
 
 import pytest
-from fake_clusters import deployments_alone, run
+from support.fakes.fake_clusters import deployments_alone, run
 
 CONFTEST = """
 from types import SimpleNamespace
@@ -18,7 +18,7 @@ def keys(nomad_cluster):
 TESTS = """
 import pytest
 
-pytestmark = pytest.mark.nomad_needs("nomad")
+pytestmark = [pytest.mark.ci, pytest.mark.nomad_needs("nomad")]
 
 @pytest.mark.nomad_needs("consul", "example")
 def test_before_a_wider_fixture(keys):

@@ -1,7 +1,9 @@
 """A session without root ends at the first test that says so, and spares the tests that need no cluster."""
 
 import pytest
-from fake_clusters import deployments_alone, run
+from support.fakes.fake_clusters import deployments_alone, run
+
+pytestmark = pytest.mark.ci
 
 NO_ROOT = "import os\nos.geteuid = lambda: 4244\n"
 CLUSTER = """

@@ -8,6 +8,8 @@ import pytest
 from nomad_testkit.plugin.options import FOR_USERS, INTERNAL, REFERENCE
 from nomad_testkit.settings.ini_files import KEYS, REVIEW_IGNORE, WAIVERS
 
+pytestmark = pytest.mark.ci
+
 MOST_LINES = 280
 """What the plugin may add to the help of everyone who installs it, at 80 columns."""
 ROOT = Path(__file__).parents[3]

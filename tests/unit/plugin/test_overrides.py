@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
-from fake_clusters import deployments_alone, run
-from recording_host import RecordingHost
+from support.fakes.fake_clusters import deployments_alone, run
+from support.fakes.recording_host import RecordingHost
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.examples.example import Example
@@ -92,6 +92,7 @@ def nomad_target():
 """
 
 
+@pytest.mark.ci
 def test_an_ignored_option_is_a_warning_whatever_the_filters_say(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,6 +104,7 @@ def test_an_ignored_option_is_a_warning_whatever_the_filters_say(
     result.stdout.fnmatch_lines([f"*asked for {SEPARATE}, but nomad_example, overridden at *conftest.py:*"])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "test", ["def test_it(nomad_target): pass", "def test_it(request): request.getfixturevalue('nomad_target')"]
 )

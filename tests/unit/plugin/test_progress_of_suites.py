@@ -1,7 +1,9 @@
 """A bundled test shows its steps and its long waits while it runs."""
 
 import pytest
-from fake_clusters import run
+from support.fakes.fake_clusters import run
+
+pytestmark = pytest.mark.ci
 
 STEPS = """
 import itertools, logging, threading
@@ -24,7 +26,6 @@ def test_long(monkeypatch):
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("path", "options", "shown"),
     [

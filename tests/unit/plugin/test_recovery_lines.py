@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.ci
+
 
 def test_the_line_names_the_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(

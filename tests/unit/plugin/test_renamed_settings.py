@@ -9,6 +9,8 @@ from nomad_testkit.nightly.request import infrastructure_options
 from nomad_testkit.plugin.session import ini_mistakes, load_settings
 from nomad_testkit.settings import Settings, mistyped_variables
 
+pytestmark = pytest.mark.ci
+
 NEW, OLD = "NOMAD_TESTKIT_INFRASTRUCTURE", "NOMAD_TESTKIT_EXAMPLE"
 
 

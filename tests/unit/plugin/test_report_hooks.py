@@ -7,22 +7,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from fake_clusters import deployments_alone, run
+from support.fakes.fake_clusters import deployments_alone, run
 
 from nomad_testkit.nightly.session.launcher import run_session
 from nomad_testkit.report.history.store import RunHistory
 
+pytestmark = pytest.mark.ci
+
 if TYPE_CHECKING:
     from bs4 import BeautifulSoup
 
-pytestmark = pytest.mark.integration
 
 CONFTEST = """
 import os
 import time
 
 import pytest
-from made_reports import SECRET, check, cluster_events, instance
+from support.fakes.made_reports import SECRET, check, cluster_events, instance
 
 from nomad_testkit.events import ClusterEvent, FaultEvent, emit
 
@@ -54,7 +55,7 @@ import os
 import time
 
 import pytest
-from made_reports import SECRET, check, instance
+from support.fakes.made_reports import SECRET, check, instance
 
 from nomad_testkit.events import FaultEvent, emit
 
@@ -97,7 +98,7 @@ DEBUGGING = ("--log-level=DEBUG", "--log-file=log.txt", "--log-file-level=DEBUG"
 @pytest.fixture
 def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytest.Pytester:
     deployments_alone(pytester, monkeypatch)
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2] / "support"))
+    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
     pytester.makeconftest(CONFTEST)
     pytester.makepyfile(test_it=TESTS)
     return pytester

@@ -8,11 +8,13 @@ import xml.etree.ElementTree as ET
 from pathlib import Path
 
 import pytest
-from fake_clusters import FAKES, deployments_alone, log
+from support.fakes.fake_clusters import FAKES, deployments_alone, log
 
 from nomad_testkit.plugin.ci_hooks import in_repository
 from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.report.model import RunReport
+
+pytestmark = pytest.mark.ci
 
 TESTS = """
 import pytest
@@ -69,7 +71,6 @@ def test_a_cluster_that_does_not_start_is_one_failure(
     ]
 
 
-@pytest.mark.integration
 def test_the_rollout_has_a_worker_that_the_other_does_not_wait_for(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,10 +4,12 @@ import html
 import json
 
 import pytest
-from fake_clusters import deployments_alone, run
+from support.fakes.fake_clusters import deployments_alone, run
 
 from nomad_testkit.runs.substituted import FILE, store_substitutions, stored_substitutions
 from nomad_testkit.substitutions import HEADING
+
+pytestmark = pytest.mark.ci
 
 TESTS = """
 import pytest
@@ -30,7 +32,6 @@ def test_plain():
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("workers", [(), ("-n", "2")])
 def test_every_output_has_each_substitution_once(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, workers: tuple[str, ...]

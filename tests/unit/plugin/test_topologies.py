@@ -4,11 +4,13 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from fake_clusters import FAKES, deployments_alone, log, run
+from support.fakes.fake_clusters import FAKES, deployments_alone, log, run
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.examples.roles import Roles
 from nomad_testkit.plugin.topologies import refuse_another
+
+pytestmark = pytest.mark.ci
 
 CONFTEST = (
     FAKES
@@ -80,7 +82,6 @@ def test_each_selected_topology_is_deployed_once(
     assert log(project) == ["open", *(line for one in uses.items() for line in cluster_of(*one)), "close"]
 
 
-@pytest.mark.integration
 def test_each_topology_has_a_worker_of_its_own(project: pytest.Pytester) -> None:
     run(project, "-m", "colocated or separate", "-n", "2").assert_outcomes(passed=8)
     lines = log(project)
@@ -93,7 +94,6 @@ def test_each_topology_has_a_worker_of_its_own(project: pytest.Pytester) -> None
     assert list((project.path / "state" / "shared").iterdir()) == []
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("args", "used"), [(("-n", "2"), "loadgroup"), (("-n", "2", "--dist", "load"), "load")])
 def test_who_chooses_how_to_distribute_is_obeyed(project: pytest.Pytester, args: tuple[str, ...], used: str) -> None:
     project.makeconftest(
@@ -123,7 +123,6 @@ def test_it(nomad_cluster):
     run(project, "test_some.py", "-m", own).assert_outcomes(passed=2)
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     "test",
     [
@@ -141,7 +140,6 @@ def test_groups_of_the_users_own_stay(project: pytest.Pytester, test: str) -> No
     assert len({line.split()[0] for line in log(project) if line.startswith("gw")}) == 1
 
 
-@pytest.mark.integration
 def test_the_tests_of_a_dead_worker_are_run_by_another(project: pytest.Pytester) -> None:
     project.makepyfile(
         test_some="""
@@ -173,7 +171,6 @@ def test_an_example_of_another_topology_is_refused_before_it_is_deployed(project
     assert log(project) == ["open", *cluster_of("separate", 4), "close"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("marker", "found", "workers"),
     [('"sepparate"', "'sepparate'", "0"), ('"sepparate"', "'sepparate'", "2"), ("", "none", "0")],
@@ -226,7 +223,6 @@ def test_together_again(told):
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("workers", ["0", "2"])
 def test_what_gets_the_cluster_late_gets_that_of_its_mark(
     project: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, workers: str

@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.ci
+
 SUITE = "the bundled suites run only with --pyargs nomad_testkit.suite"
 
 

@@ -6,6 +6,8 @@ import pytest
 
 from nomad_testkit.errors import NO_WINDOWS
 
+pytestmark = pytest.mark.ci
+
 WINDOWS = "import platform, sys, pytest; platform.system = lambda: 'Windows'; sys.modules['termios'] = None"
 
 

@@ -7,12 +7,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from api_lab import cloud_lab
-from aws_user import ACCOUNT, AMI, REGION, SOURCE
-from mfa_terminal import PROFILE, create_role, with_mfa_code
-from scripted_aws import Call, ec2_error, scripted_aws
+from support.fakes.aws_user import ACCOUNT, AMI, REGION, SOURCE
+from support.fakes.mfa_terminal import PROFILE, create_role, with_mfa_code
+from support.fakes.scripted_aws import Call, ec2_error, scripted_aws
+from support.labs.api_lab import cloud_lab
 
-pytestmark = pytest.mark.usefixtures("aws_user")
+pytestmark = [pytest.mark.ci, pytest.mark.usefixtures("aws_user")]
 
 TESTS = """
 import os
@@ -44,7 +44,6 @@ def test_it(nomad_target, number):
 
 
 @pytest.mark.parametrize("code", ["123456", "000000"], ids=["right", "wrong"])
-@pytest.mark.integration
 def test_workers_share_what_one_code_gives(code: str, tmp_path: Path) -> None:
     (tmp_path / "config").write_text(PROFILE)
     (tmp_path / "test_inner.py").write_text(TESTS)
@@ -108,7 +107,6 @@ def test_it(torn_down):
 
 
 @pytest.mark.parametrize("target", ["aws", "embedded"])
-@pytest.mark.integration
 def test_a_teardown_is_waited_for_after_an_interrupt(tmp_path: Path, target: str) -> None:
     (tmp_path / "conftest.py").write_text(
         "from xdist.workermanage import NodeManager\nNodeManager.EXIT_TIMEOUT = 0.1\n"
@@ -122,7 +120,6 @@ def test_a_teardown_is_waited_for_after_an_interrupt(tmp_path: Path, target: str
     assert (tmp_path / "torn-down").exists(), done.stdout
 
 
-@pytest.mark.integration
 def test_a_worker_ends_its_teardown_after_the_controller_alone_was_interrupted(tmp_path: Path) -> None:
     """As in a night. execnet would end the worker 10 s after it has interrupted it."""
     inner = INTERRUPTED.replace("os.killpg(0,", "os.kill(os.getppid(),").replace("time.sleep(2)", "time.sleep(12)")

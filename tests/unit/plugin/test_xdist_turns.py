@@ -6,7 +6,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from eventually import SECONDS, eventually
+from support.eventually import SECONDS, eventually
 
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.plugin.turn_hooks import changes_hosts
@@ -85,6 +85,7 @@ def test_no_harmless(): require_healthy
 """
 
 
+@pytest.mark.ci
 def test_a_change_of_hosts_is_foreseen_by_the_identity_of_the_operation(pytester: pytest.Pytester) -> None:
     items = pytester.getitems(TESTS)
     assert {item.name: changes_hosts(item) for item in items} == {item.name: "_yes_" in item.name for item in items}

@@ -9,7 +9,7 @@ from typing import Any, cast
 from unittest.mock import Mock
 
 import pytest
-from eventually import eventually
+from support.eventually import eventually
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -23,7 +23,8 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.targets.network import Instance
 from nomad_testkit.wait import Pending
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 WORKER = """
 import sys

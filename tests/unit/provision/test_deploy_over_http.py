@@ -12,12 +12,12 @@ from typing import Any
 import pytest
 import requests
 from click.testing import CliRunner
-from fake_clock import Clock
 from moto.autoscaling.exceptions import AutoscalingClientError
 from moto.autoscaling.models import AutoScalingBackend
 from moto.iam.exceptions import NotFoundException
 from moto.iam.models import IAMBackend
-from moto_account import (
+from support.fakes.fake_clock import Clock
+from support.fakes.moto_account import (
     OTHER,
     PUBLIC_KEY,
     REGION,
@@ -32,7 +32,7 @@ from moto_account import (
     snapshots,
     tag_list,
 )
-from scripted_aws import (
+from support.fakes.scripted_aws import (
     CLOSE,
     DELAY,
     LOSE,
@@ -59,7 +59,8 @@ from nomad_testkit.targets.aws.account import clients
 from nomad_testkit.targets.network import Network, Subnet
 from nomad_testkit.wait import Deadline
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 NOT_YET = ec2_error("InvalidInstanceID.NotFound", "The instance ID does not exist", 400)
 LIMIT = 600

@@ -1,6 +1,7 @@
 """What a survey finds in an account, and what it refuses before anything is made there.
 
-tests/ec2/test_module_variables.py deploys to subnets, with security groups, a profile and a key pair of a user's own.
+tests/hosts/ec2/test_module_variables.py deploys to subnets, with security groups, a profile and a key pair of a user's
+own.
 """
 
 import shutil
@@ -11,10 +12,10 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from faulty_api import REFUSED, faults, refusal
 from moto.core import DEFAULT_ACCOUNT_ID
 from moto.ec2.models import ec2_backends
-from moto_account import REGION, an_image, moto_account
+from support.fakes.faulty_api import REFUSED, faults, refusal
+from support.fakes.moto_account import REGION, an_image, moto_account
 
 from nomad_testkit.errors import DeployError, ExampleError
 from nomad_testkit.examples.example import Example

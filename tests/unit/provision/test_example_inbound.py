@@ -8,8 +8,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from aws_user import SOURCE, be_a_user, settings_for
-from moto_account import PUBLIC_KEY, an_image, moto_server, security_group
+from support.fakes.aws_user import SOURCE, be_a_user, settings_for
+from support.fakes.moto_account import PUBLIC_KEY, an_image, moto_server, security_group
 
 from nomad_testkit import Example
 from nomad_testkit.audit.bundled.locked import _from_anywhere

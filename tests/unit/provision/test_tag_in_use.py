@@ -8,9 +8,9 @@ from typing import Any, cast
 
 import pytest
 from botocore.exceptions import ConnectionClosedError
-from faulty_api import REFUSED, faults, refusal
-from moto_account import OTHER, PUBLIC_KEY, launch, moto_account, of_run
-from moto_account import RUN as OWN
+from support.fakes.faulty_api import REFUSED, faults, refusal
+from support.fakes.moto_account import OTHER, PUBLIC_KEY, launch, moto_account, of_run
+from support.fakes.moto_account import RUN as OWN
 
 from nomad_testkit.errors import DeployError, UsageError
 from nomad_testkit.provision.apply import Context, DiscoveryTag

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from made_reports import red_night
+from support.fakes.made_reports import red_night
 
 from nomad_testkit.errors import Cause
 from nomad_testkit.report.causes import causes, command, excerpt, last_lines, repeatable, traceback

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from made_reports import NEW_AMI, OLD_AMI, green, rollout
+from support.fakes.made_reports import NEW_AMI, OLD_AMI, green, rollout
 
 from nomad_testkit.report.changes import changes
 from nomad_testkit.report.page import render

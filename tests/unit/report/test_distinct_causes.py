@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from judged_nights import closing_lines, facts, judged_night
-from recorded_cluster import RecordedCluster, recorded
+from support.fakes.judged_nights import closing_lines, facts, judged_night
+from support.fakes.recorded_cluster import RecordedCluster, recorded
 
 from nomad_testkit.checks import AllocationsRunning, Broken, Check, NodesReady, require
 from nomad_testkit.errors import Cause, TestkitError, headline

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_line import call
-from made_reports import green, interrupted, red
+from support.command_line import call
+from support.fakes.made_reports import green, interrupted, red
 
 from nomad_testkit.errors import HistoryError
 from nomad_testkit.report.history.last_run import since_last

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from made_reports import (
+from support.fakes.made_reports import (
     BEGAN,
     HOSTILE,
     check,

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from account_run import AccountTarget, account_of_its_own, left_up
-from command_line import call
+from support.command_line import call
+from support.fakes.account_run import AccountTarget, account_of_its_own, left_up
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.timeline import HostTimeline

@@ -4,7 +4,7 @@ from contextlib import nullcontext
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, refusal, shell, stub
+from support.detectors.case import cluster_of, host, refusal, shell, stub
 
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.errors import AgentApiError, Cause, NothingLookedAt

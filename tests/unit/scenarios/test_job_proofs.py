@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, shell, stub
-from detectors.jobs import SETTLE, SPEC, Project, Watched
+from support.detectors.case import cluster_of, host, shell, stub
+from support.detectors.jobs import SETTLE, SPEC, Project, Watched
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState

@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from detectors.case import host, shell, stub
-from detectors.jobs import ALLOC, SPEC, Project, Watched
+from support.detectors.case import host, shell, stub
+from support.detectors.jobs import ALLOC, SPEC, Project, Watched
 
 from nomad_testkit.checks import causes
 from nomad_testkit.cluster.secrets import CONSUL_AGENT, RunSecrets

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, refusal, stub
+from support.detectors.case import cluster_of, host, refusal, stub
 
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.scenarios.jobs import excuses, limits, sources, submission

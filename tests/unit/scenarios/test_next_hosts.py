@@ -5,7 +5,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.provision.terraform.changes.ignored_changes import (
     CONFIGURATION,

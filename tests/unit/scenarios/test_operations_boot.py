@@ -1,4 +1,4 @@
-"""The verdicts on a virtual machine's console, and on what it has after its boot. tests/boot has real ones."""
+"""The verdicts on a virtual machine's console, and on what it has after its boot. tests/hosts/boot has real ones."""
 
 import subprocess
 import sys

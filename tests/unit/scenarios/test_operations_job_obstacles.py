@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from recorded_cluster import recorded
+from support.fakes.recorded_cluster import recorded
 
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.errors import AgentApiError, UsageError

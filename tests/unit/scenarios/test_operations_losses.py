@@ -4,8 +4,8 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
-from fault_lab import recording_hosts
-from recorded_cluster import recorded
+from support.fakes.recorded_cluster import recorded
+from support.labs.fault_lab import recording_hosts
 
 from nomad_testkit import Cluster
 from nomad_testkit.audit import Finding, Report

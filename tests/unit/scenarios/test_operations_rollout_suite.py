@@ -9,7 +9,7 @@ from typing import Any
 from unittest.mock import MagicMock, Mock
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit import Example, Settings
 from nomad_testkit.baseline.acceptance import Acceptance
@@ -28,6 +28,7 @@ from nomad_testkit.targets.embedded.target import EmbeddedTarget
 CHANGE = Change(Settings(ami="ami-1"), Mock(), Settings(ami="ami-2"), Mock())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("selection", "outcome"), [("", {"skipped": 2}), ("rollout or audit", {"skipped": 2}), ("rollout", {"errors": 2})]
 )
@@ -139,6 +140,7 @@ def test_a_review_loses_none_of_the_failures_that_it_has_postponed(fake: Any, st
     assert request.node.user_properties == [("route", '{"a": "refreshed"}')]
 
 
+@pytest.mark.ci
 def test_an_old_configuration_that_fails_is_one_failure(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -166,6 +168,7 @@ def test_the_plan_is_judged_without_a_cluster(
     assert (first.subject, second.cause) == (UNDEPLOYABLE, cause)
 
 
+@pytest.mark.ci
 def test_after_a_lost_grant_the_rollout_gets_a_new_cluster(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,10 +1,10 @@
-"""What one look at a load balancer asks, and of whom. tests/terraform has real balancers."""
+"""What one look at a load balancer asks, and of whom. tests/hosts/terraform has real balancers."""
 
 from dataclasses import replace
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, stub
+from support.detectors.case import cluster_of, host, stub
 
 from nomad_testkit.cluster.calls import Page, Response
 from nomad_testkit.cluster.missing_rules import Party

@@ -1,10 +1,13 @@
-"""Which steps a change of the configuration takes, and which hosts it launches. tests/terraform takes real ones."""
+"""Which steps a change of the configuration takes, and which hosts it launches.
+
+tests/hosts/terraform takes real ones.
+"""
 
 from contextlib import nullcontext
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, repairs, stub
+from support.detectors.case import cluster_of, host, repairs, stub
 
 from nomad_testkit.errors import TerraformError
 from nomad_testkit.scenarios import sizes, views

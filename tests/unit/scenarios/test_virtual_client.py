@@ -1,11 +1,11 @@
-"""How a virtual machine is launched, judged and explained. tests/boot has real ones."""
+"""How a virtual machine is launched, judged and explained. tests/hosts/boot has real ones."""
 
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, stub
+from support.detectors.case import cluster_of, host, stub
 
 from nomad_testkit.errors import Cause, CheckFailed, NothingLookedAt
 from nomad_testkit.scenarios.boot import client, in_effect, jobs, launch

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from botocore.exceptions import ClientError
-from detectors.case import stub
+from support.detectors.case import stub
 
 from nomad_testkit.cluster.calls import Response
 from nomad_testkit.cluster.missing_rules import Party

@@ -12,7 +12,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from eventually import SECONDS, eventually
+from support.eventually import SECONDS, eventually
 
 from nomad_testkit.ssh import channels, forwarding
 from nomad_testkit.ssh.channels import RelayedSocket

@@ -10,10 +10,10 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from command_line import call
-from faulty_api import REFUSED, Failing, faults, refusal
 from moto.ec2.models import ec2_backends
-from moto_account import REGION, launch, make_client, moto_account, of_run, snapshots, tag_list
+from support.command_line import call
+from support.fakes.faulty_api import REFUSED, Failing, faults, refusal
+from support.fakes.moto_account import REGION, launch, make_client, moto_account, of_run, snapshots, tag_list
 
 from nomad_testkit.amis import keep
 from nomad_testkit.amis.build import keep_image
@@ -25,7 +25,8 @@ from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.target import AwsTarget, Choices
 from nomad_testkit.targets.base import find_image, snapshots_of
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 ACCOUNT = "123456789012"
 OTHER_AMI = "ami-0000000000000000f"

@@ -10,10 +10,10 @@ from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner, Result
-from faulty_api import REFUSED, Failing, faults, refusal
-from moto_account import OTHER, Client, launch, make_client, moto_account, of_run, snapshots, tag_list
-from moto_account import RUN as OLD
-from moto_account import security_group as make_security_group
+from support.fakes.faulty_api import REFUSED, Failing, faults, refusal
+from support.fakes.moto_account import OTHER, Client, launch, make_client, moto_account, of_run, snapshots, tag_list
+from support.fakes.moto_account import RUN as OLD
+from support.fakes.moto_account import security_group as make_security_group
 
 from nomad_testkit.amis.build import keep_image
 from nomad_testkit.cli import main
@@ -27,7 +27,8 @@ from nomad_testkit.targets.aws import account
 from nomad_testkit.targets.aws.target import Choices
 from nomad_testkit.wait import Deadline
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 NEAR, FAR = "us-east-1", "eu-west-1"
 REGIONS: dict[str, Client] = {region: partial(make_client, region=region) for region in (NEAR, FAR)}

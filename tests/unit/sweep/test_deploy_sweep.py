@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 from botocore.exceptions import ReadTimeoutError
-from faulty_api import REFUSED, THROTTLED, Failing, faults, refusal
-from moto_account import (
+from support.fakes.faulty_api import REFUSED, THROTTLED, Failing, faults, refusal
+from support.fakes.moto_account import (
     OTHER,
     REGION,
     RUN,
@@ -28,7 +28,8 @@ from nomad_testkit.targets.aws.errors import retry_transient
 from nomad_testkit.targets.base import instances
 from nomad_testkit.wait import Deadline
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 LOST = ReadTimeoutError(endpoint_url="https://ec2.invalid")
 INVALID = "You must use a valid fully-formed launch template."

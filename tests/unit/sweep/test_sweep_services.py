@@ -10,10 +10,10 @@ from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner, Result
-from faulty_api import REFUSED, Failing, faults, refusal
 from moto.autoscaling.models import autoscaling_backends
-from moto_account import OTHER, REGION, RUN, RunInAccount, an_image, launch, make_client, of_run, tag_list
-from terraform_leftovers import Leftovers, contents
+from support.fakes.faulty_api import REFUSED, Failing, faults, refusal
+from support.fakes.moto_account import OTHER, REGION, RUN, RunInAccount, an_image, launch, make_client, of_run, tag_list
+from support.fakes.terraform_leftovers import Leftovers, contents
 
 from nomad_testkit.cli import main
 from nomad_testkit.errors import TeardownError
@@ -23,7 +23,8 @@ from nomad_testkit.runs.run import Run
 from nomad_testkit.sweep.lost_runs import find_lost
 from nomad_testkit.targets.aws import account
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 ARN = "arn:aws:{}:us-east-1:123456789012:{}".format
 DENIED = refusal("AccessDeniedException", "no policy allows it")

@@ -5,11 +5,13 @@ from unittest.mock import Mock
 
 import pytest
 from botocore.exceptions import ClientError
-from faulty_api import refusal
-from moto_account import RUN, moto_account, security_group, tag_list
+from support.fakes.faulty_api import refusal
+from support.fakes.moto_account import RUN, moto_account, security_group, tag_list
 
 from nomad_testkit.runs.tags import EXPIRES_TAG, RUN_TAG
 from nomad_testkit.sweep.untag import untag
+
+pytestmark = pytest.mark.ci
 
 TAGS = {RUN_TAG: RUN, EXPIRES_TAG: "2027-01-01T00:00:00Z", "Team": "web"}
 LISTED = tag_list(TAGS)
@@ -64,7 +66,6 @@ def of_classic_balancer(client):
     return "old", arn, lambda: elb.describe_tags(LoadBalancerNames=["old"])["TagDescriptions"][0]["Tags"]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     "create", [of_ec2, of_policy, of_role, of_parameter, of_queue, of_target_group, of_classic_balancer]
 )

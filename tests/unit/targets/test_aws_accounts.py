@@ -12,12 +12,12 @@ from typing import Any
 
 import botocore.session
 import pytest
-from api_lab import Lab
-from aws_user import ACCOUNT, REGION, settings_for
 from botocore.exceptions import ClientError
 from click.testing import CliRunner
-from mfa_terminal import PROFILE, with_mfa_code
-from scripted_aws import CLOSE, REFUSE, Answer, Call, ec2_answer, ec2_error, replayed, scripted_aws
+from support.fakes.aws_user import ACCOUNT, REGION, settings_for
+from support.fakes.mfa_terminal import PROFILE, with_mfa_code
+from support.fakes.scripted_aws import CLOSE, REFUSE, Answer, Call, ec2_answer, ec2_error, replayed, scripted_aws
+from support.labs.api_lab import Lab
 
 from nomad_testkit.amis.build import _support_tokens
 from nomad_testkit.cli import main
@@ -33,7 +33,7 @@ from nomad_testkit.targets.aws.recording import record_calls
 from nomad_testkit.targets.aws.target import requirements
 from nomad_testkit.targets.base import console_output
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
+pytestmark = [pytest.mark.ci, pytest.mark.usefixtures("aws_user")]
 COLOCATED = "nomad-consul-colocated-cluster"
 
 

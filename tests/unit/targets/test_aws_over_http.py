@@ -8,10 +8,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from api_lab import Lab
-from aws_user import ACCOUNT, REGION, settings_for
-from mfa_terminal import PROFILE, ROLE, create_role, with_mfa_code
-from scripted_aws import Answer, Call, ec2_error, scripted_aws
+from support.fakes.aws_user import ACCOUNT, REGION, settings_for
+from support.fakes.mfa_terminal import PROFILE, ROLE, create_role, with_mfa_code
+from support.fakes.scripted_aws import Answer, Call, ec2_error, scripted_aws
+from support.labs.api_lab import Lab
 
 from nomad_testkit.errors import PreflightError, UsageError
 from nomad_testkit.examples.example import Example
@@ -20,7 +20,7 @@ from nomad_testkit.provision.modules.survey import survey
 from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.account import AwsSession
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
+pytestmark = [pytest.mark.ci, pytest.mark.usefixtures("aws_user")]
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -80,7 +80,6 @@ def test_a_profile_with_mfa_and_no_terminal_is_told_what_to_do() -> None:
     assert api.count("AssumeRole") == 0
 
 
-@pytest.mark.integration
 @pytest.mark.usefixtures("with_mfa")
 def test_a_profile_with_mfa_asks_once_in_a_process(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     with scripted_aws(upstream=lab.ec2.meta.endpoint_url) as api:
@@ -106,7 +105,6 @@ def in_minutes(minutes: int) -> str:
     return (datetime.now(UTC) + timedelta(minutes=minutes)).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("minutes", "remarked"), [(None, False), (20, True), (100, True), (3000, False)])
 def test_credentials_that_end_before_the_clusters_time_are_remarked(
     lab: Lab, monkeypatch: pytest.MonkeyPatch, minutes: int | None, remarked: bool
@@ -152,7 +150,6 @@ def test_what_may_not_be_done_is_a_remark_where_permissions_are_skipped(lab: Lab
 OFFERED = [("abcdef", ""), ("abcdf", "e"), ("c", "abdef"), ("", "abcdef")]
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(("offered", "refused"), OFFERED, ids=lambda value: value or "none")
 def test_zones_without_the_type_are_left_out_or_refused(lab: Lab, offered: str, refused: str) -> None:
     def answer(call: Call) -> tuple[int, str] | None:

@@ -7,7 +7,7 @@ from fnmatch import fnmatch
 from typing import Any
 
 import pytest
-from api_lab import AMI, Lab, cloud_lab, refused
+from support.labs.api_lab import AMI, Lab, cloud_lab, refused
 
 from nomad_testkit.ec2.api.policies import AccessRequest, Decision, evaluate
 from nomad_testkit.runs.tags import RUN_TAG, tag_list, tag_specification
@@ -90,7 +90,7 @@ def without_old_packer() -> str:
 
 @pytest.mark.parametrize("old", [True, False], ids=["Packer 1.6.6", "plugin 1.0.2"])
 def test_packer_can_build_an_ordinary_template(lab: Lab, old: bool) -> None:
-    """The calls follow the steps of the builder amazon-ebs; tests/ami has the real program."""
+    """The calls follow the steps of the builder amazon-ebs; tests/hosts/ami has the real program."""
     name, tags = f"packer_{old}", {"Name": "Packer Builder", RUN_TAG: RUN}
     ec2 = lab.client("ec2", **lab.user(policy_text("packer") if old else without_old_packer(), name=name))
 

@@ -1,4 +1,7 @@
-"""Other programs get the credentials that were checked; tests/terraform/test_expiring_credentials.py runs real ones."""
+"""Other programs get the credentials that were checked.
+
+tests/hosts/terraform/test_expiring_credentials.py runs real ones.
+"""
 
 import configparser
 import json
@@ -14,12 +17,12 @@ from typing import Any
 
 import boto3
 import pytest
-from api_lab import CREDENTIALS, Lab, cloud_lab
-from aws_user import ACCOUNT, REGION, settings_for
 from botocore.exceptions import MissingDependencyException
-from company_account import ROLE, SSO, START_URL, Portal, create_role, logged_in
-from mfa_terminal import with_mfa_code
-from scripted_aws import Call, scripted_aws
+from support.fakes.aws_user import ACCOUNT, REGION, settings_for
+from support.fakes.company_account import ROLE, SSO, START_URL, Portal, create_role, logged_in
+from support.fakes.mfa_terminal import with_mfa_code
+from support.fakes.scripted_aws import Call, scripted_aws
+from support.labs.api_lab import CREDENTIALS, Lab, cloud_lab
 
 from nomad_testkit.cluster import scripts
 from nomad_testkit.targets import open_target
@@ -90,7 +93,7 @@ def test_each_request_gets_a_new_session_which_ends_early(lab: Lab, portal: Port
     assert not Path(variables["AWS_CONFIG_FILE"]).parent.exists()
 
 
-@pytest.mark.integration
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("config", "variables"),
     [
@@ -156,7 +159,7 @@ sys.exit(run_child([sys.executable, "-c", child], log=sys.stdout).status)
 """
 
 
-@pytest.mark.integration
+@pytest.mark.ci
 def test_the_children_of_a_night_need_no_mfa_code(tmp_path: Path) -> None:
     (tmp_path / ".aws" / "config").write_text(f"{ASSUMES}mfa_serial = arn:aws:iam::{ACCOUNT}:mfa/bob\n{KEY}")
     status, text, prompts = with_mfa_code([sys.executable, "-c", _NIGHT], "123456")

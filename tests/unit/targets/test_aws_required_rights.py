@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_lab import AMI, Lab
-from aws_user import settings_for
 from botocore.client import BaseClient
-from configurations import write
-from scripted_aws import ec2_error, scripted_aws
+from support.cases.configurations import write
+from support.fakes.aws_user import settings_for
+from support.fakes.scripted_aws import ec2_error, scripted_aws
+from support.labs.api_lab import AMI, Lab
 
 from nomad_testkit.deployment.lifecycle import deployed
 from nomad_testkit.errors import DeployError, PreflightError, UsageError
@@ -24,7 +24,7 @@ from nomad_testkit.targets import open_target
 from nomad_testkit.targets.aws.policy import policy_text
 from nomad_testkit.wait import Deadline
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
+pytestmark = [pytest.mark.ci, pytest.mark.usefixtures("aws_user")]
 
 NUMBERS = count()
 WRITES = ("Create", "Import", "Put", "Run")

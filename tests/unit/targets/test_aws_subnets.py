@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_lab import Lab, cloud_lab
-from aws_user import AMI, REGION, settings_for
-from company_account import Vpc, delete_default_vpc
-from moto_account import PUBLIC_KEY
-from scripted_aws import REFUSE, Answer, scripted_aws
+from support.fakes.aws_user import AMI, REGION, settings_for
+from support.fakes.company_account import Vpc, delete_default_vpc
+from support.fakes.moto_account import PUBLIC_KEY
+from support.fakes.scripted_aws import REFUSE, Answer, scripted_aws
+from support.labs.api_lab import Lab, cloud_lab
 
 from nomad_testkit.amis.build import launched
 from nomad_testkit.amis.packer.checked import Checked
@@ -29,7 +29,7 @@ from nomad_testkit.targets import Target, open_target
 from nomad_testkit.targets.aws.network import chosen_network
 from nomad_testkit.targets.aws.routes import Reach, reach_of
 
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
+pytestmark = [pytest.mark.ci, pytest.mark.usefixtures("aws_user")]
 ALL, JUMP = "0.0.0.0/0", {"aws_jump_host": "admin@gate"}
 PUBLIC = "associate_public_ip_address"
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from eventually import eventually
-from scripted_agent import ScriptedAgent, scripted_agent
+from support.eventually import eventually
+from support.fakes.scripted_agent import ScriptedAgent, scripted_agent
 
 from nomad_testkit.agents.clients.nomad import NomadClient
 from nomad_testkit.agents.clients.transport import POOL_SIZE

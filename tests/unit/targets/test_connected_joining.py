@@ -5,7 +5,7 @@ from contextlib import closing
 from typing import Any
 
 import pytest
-from scripted_agent import ScriptedAgent, scripted_agent
+from support.fakes.scripted_agent import ScriptedAgent, scripted_agent
 
 from nomad_testkit.cli.job import job_to_run, stop_command
 from nomad_testkit.errors import WriteRefused

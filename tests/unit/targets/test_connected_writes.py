@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from scripted_agent import ScriptedAgent, scripted_agent
+from support.fakes.scripted_agent import ScriptedAgent, scripted_agent
 
 from nomad_testkit.errors import AgentApiError, WriteRefused
 from nomad_testkit.jobs.owner import SUBMITTED

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from command_line import call
+from support.command_line import call
 
 from nomad_testkit.ec2 import image_updates
 from nomad_testkit.runs.run import ENVIRONMENT_VARIABLE, Run

@@ -5,11 +5,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from api_lab import Lab
-from aws_user import ACCOUNT, AMI, REGION, SOURCE, settings_for
 from botocore.exceptions import EndpointConnectionError, NoCredentialsError, UnauthorizedSSOTokenError
 from click.testing import CliRunner
-from faulty_api import refusal
+from support.fakes.aws_user import ACCOUNT, AMI, REGION, SOURCE, settings_for
+from support.fakes.faulty_api import refusal
+from support.labs.api_lab import Lab
 
 from nomad_testkit.cli import main
 from nomad_testkit.errors import ExampleError, PreflightError, SettingsError, UsageError
@@ -26,7 +26,7 @@ from nomad_testkit.targets.network import Instance
 COLOCATED = "nomad-consul-colocated-cluster"
 
 log = logging.getLogger(__name__)
-pytestmark = [pytest.mark.integration, pytest.mark.usefixtures("aws_user")]
+pytestmark = [pytest.mark.ci, pytest.mark.usefixtures("aws_user")]
 
 
 class Opening:

@@ -8,9 +8,9 @@ from typing import Any
 
 import boto3
 import pytest
-from api_lab import Lab
 from botocore.stub import ANY, Stubber
-from faulty_api import THROTTLED, faults, refusal
+from support.fakes.faulty_api import THROTTLED, faults, refusal
+from support.labs.api_lab import Lab
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.targets.aws.account import Identity

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_lab import AMI, cloud_lab
+from support.labs.api_lab import AMI, cloud_lab
 
 from nomad_testkit import Example
 from nomad_testkit.downloads.cache import Cache

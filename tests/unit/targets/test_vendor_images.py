@@ -6,11 +6,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-import vendor_mirror
-from file_site import BREAKS_OFF, FileSite
-from release_keys import SigningKeys
-from source_lab import mirror  # noqa: F401
-from vendor_mirror import ARCH
+from support.fakes import vendor_mirror
+from support.fakes.file_site import BREAKS_OFF, FileSite
+from support.fakes.release_keys import SigningKeys
+from support.fakes.vendor_mirror import ARCH
+from support.labs.source_lab import mirror  # noqa: F401
 
 from nomad_testkit.downloads.architecture import ON_EC2
 from nomad_testkit.downloads.cache import Cache
@@ -21,7 +21,8 @@ from nomad_testkit.downloads.source_images.transfer import SourceUnavailable
 from nomad_testkit.targets.embedded.imported import ROOT, imported_images
 from nomad_testkit.targets.embedded.vendor_images import VendorImage, vendor_image
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 DISK = random.Random(0).randbytes(2**22)
 NOBLE = f"ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-{ARCH}-server-"

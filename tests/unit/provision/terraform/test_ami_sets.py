@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.amis.sets import ami_variables, check_ami_set, labels_of, match_ami_set

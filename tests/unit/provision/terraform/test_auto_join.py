@@ -4,7 +4,7 @@ import base64
 import gzip
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.provision.join_tags import join_tags
 from nomad_testkit.provision.terraform.config.module_tree import Module

@@ -1,4 +1,4 @@
-"""Which inbound rules of a plan are narrowed, and which are refused; tests/terraform applies such plans."""
+"""Which inbound rules of a plan are narrowed, and which are refused; tests/hosts/terraform applies such plans."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from configurations import write
-from moto_account import PUBLIC_KEY, REGION, moto_account
+from support.cases.configurations import write
+from support.fakes.moto_account import PUBLIC_KEY, REGION, moto_account
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.provision.apply import Context

@@ -3,8 +3,8 @@
 from typing import Any
 
 import pytest
-from detectors.case import cluster_of, host, stub
-from fake_clock import Clock
+from support.detectors.case import cluster_of, host, stub
+from support.fakes.fake_clock import Clock
 
 from nomad_testkit.cluster.log_lines import Level, Message
 from nomad_testkit.errors import BrokenError, full_message

@@ -1,4 +1,4 @@
-"""The guard of an AWS account, on OpenTofu's recorded plan of tests/terraform/ownership."""
+"""The guard of an AWS account, on OpenTofu's recorded plan of tests/hosts/terraform/ownership."""
 
 import json
 import re
@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from moto_account import PUBLIC_KEY, REGION, moto_account
+from support.fakes.moto_account import PUBLIC_KEY, REGION, moto_account
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.provision.apply import Context
@@ -19,7 +19,7 @@ from nomad_testkit.provision.terraform.workspace import Workspace
 from nomad_testkit.runs.run import Run
 from nomad_testkit.settings import Settings
 
-FOLDER = Path(__file__).parents[3] / "terraform/ownership"
+FOLDER = Path(__file__).parents[3] / "hosts/terraform/ownership"
 PLAN = json.loads((FOLDER / "plan.json").read_text())
 BLOCKS = sorted({one.block for one in Planned.every(PLAN)})
 

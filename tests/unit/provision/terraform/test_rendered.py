@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.baseline.comparison import compare_views
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, Group, Record

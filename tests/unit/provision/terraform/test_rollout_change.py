@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.errors import CheckFailed, UsageError
 from nomad_testkit.examples.example import Example

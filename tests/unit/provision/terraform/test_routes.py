@@ -3,10 +3,12 @@
 from typing import Any
 
 import pytest
-from api_lab import Lab
+from support.labs.api_lab import Lab
 
 from nomad_testkit.provision.terraform.changes.routes import planned_route, refreshes, renew_templates
 from nomad_testkit.provision.terraform.state import Resource, State
+
+pytestmark = pytest.mark.ci
 
 GROUP = "aws_autoscaling_group"
 
@@ -30,7 +32,6 @@ def test_a_route_has_the_earlier_addresses_of_what_loses_its_hosts() -> None:
     assert refreshes(state, {"shop-b"}) == {f"{GROUP}.b": "refreshed"}
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize("moves_default", [False, True])
 def test_only_the_templates_of_a_route_get_a_version_and_it_changes_nothing(lab: Lab, moves_default: bool) -> None:
     ids = {name: lab.template(UserData="Ym9vdA==") for name in "ab"}

@@ -4,7 +4,7 @@ import json
 import shutil
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.provision.terraform.shared_providers import Installation, providers_shared
 from nomad_testkit.provision.terraform.tool import LOCK_FILE

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.hcl.evaluation import Evaluator

@@ -12,8 +12,8 @@ from unittest.mock import Mock
 import botocore.session
 import pytest
 from botocore import xform_name
-from configurations import write
-from moto_account import PUBLIC_KEY, REGION, launch, make_client, moto_account, of_run, security_group
+from support.cases.configurations import write
+from support.fakes.moto_account import PUBLIC_KEY, REGION, launch, make_client, moto_account, of_run, security_group
 
 from nomad_testkit.errors import DeployError, ExampleError, TeardownError
 from nomad_testkit.provision.apply import Context

@@ -1,6 +1,6 @@
 """Deployments of Terraform on a cloud's API with fake machines: a script stands in for the program.
 
-tests/terraform has whole deployments with the real program.
+tests/hosts/terraform has whole deployments with the real program.
 """
 
 import itertools
@@ -14,9 +14,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_lab import AMI, PUBLIC_KEY, REGION, Lab
-from configurations import write
-from seen_calls import noting
+from support.cases.configurations import write
+from support.fakes.seen_calls import noting
+from support.labs.api_lab import AMI, PUBLIC_KEY, REGION, Lab
 
 from nomad_testkit import Example
 from nomad_testkit.errors import DeployError, TeardownError, UsageError

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.provision.terraform.config.configuration import Configuration, Declared, root

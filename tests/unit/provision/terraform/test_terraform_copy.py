@@ -1,7 +1,7 @@
 """What may be left out of a copy, which constraints conflict, and which states a run may read."""
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.errors import UsageError
 from nomad_testkit.provision.terraform.config.constraints import conflicts

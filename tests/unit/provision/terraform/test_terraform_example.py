@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit import Example
 from nomad_testkit.errors import ExampleError, SettingsError, UsageError

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from configurations import OUTPUTS, write
+from support.cases.configurations import OUTPUTS, write
 
 from nomad_testkit import Example
 from nomad_testkit.errors import SettingsError

@@ -1,4 +1,4 @@
-"""What a configuration expects in its account, read from its files; tests/terraform applies what is printed."""
+"""What a configuration expects in its account, read from its files; tests/hosts/terraform applies what is printed."""
 
 import textwrap
 from pathlib import Path
@@ -6,7 +6,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit import Example
 from nomad_testkit.errors import ExampleError, SettingsError, TerraformError, full_message
@@ -21,7 +21,7 @@ from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.settings import Settings
 from nomad_testkit.wait import Deadline
 
-EVERY_KIND = Path(__file__).parents[3] / "terraform/lookups"
+EVERY_KIND = Path(__file__).parents[3] / "hosts/terraform/lookups"
 SHARED = """
 variable "env" { default = "test" }
 variable "enabled" { default = false }

@@ -1,6 +1,6 @@
 """What is told of a program's words, from a recording of OpenTofu: short, in its own words, and without secrets.
 
-tests/terraform/test_terraform_cluster.py has the error of a real one.
+tests/hosts/terraform/test_terraform_cluster.py has the error of a real one.
 """
 
 import json

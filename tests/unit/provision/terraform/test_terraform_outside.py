@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.guards.preflight import outside

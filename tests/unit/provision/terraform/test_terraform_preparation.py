@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from configurations import OUTPUTS, write
+from support.cases.configurations import OUTPUTS, write
 
 from nomad_testkit import Example, substitutions
 from nomad_testkit.cli import main

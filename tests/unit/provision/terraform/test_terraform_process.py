@@ -4,7 +4,7 @@ import gc
 from pathlib import Path
 
 import pytest
-from eventually import eventually
+from support.eventually import eventually
 
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.interrupts import termination_raises

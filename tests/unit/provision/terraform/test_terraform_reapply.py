@@ -1,6 +1,6 @@
 """Another apply on a cloud's API with fake machines and no agents: a script stands in for the program.
 
-tests/terraform has a whole rollout with the real program.
+tests/hosts/terraform has a whole rollout with the real program.
 """
 
 import json
@@ -13,8 +13,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from api_lab import AMI, REGION, Lab
-from configurations import write
+from support.cases.configurations import write
+from support.labs.api_lab import AMI, REGION, Lab
 
 from nomad_testkit import Cluster, Example, Host, Settings, reapply
 from nomad_testkit.errors import (
@@ -41,7 +41,8 @@ from nomad_testkit.ssh.keys import write_key_pair
 from nomad_testkit.targets.base import default_network, instances
 from nomad_testkit.wait import Deadline, Ok, wait_until
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.ci
+
 
 SECRET = "nobody-is-to-see-this"
 MAIN = """

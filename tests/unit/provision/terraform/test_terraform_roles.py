@@ -4,7 +4,7 @@ import json
 from unittest.mock import Mock
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.agents.agent import Agent
 from nomad_testkit.agents.api_protection import configured_roles

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.provision.terraform.config.evaluation import Inputs, Scope
 from nomad_testkit.provision.terraform.config.module_tree import SELECTION, Module

@@ -5,7 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from configurations import write
+from support.cases.configurations import write
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.provision.terraform.account.zones import named_zones

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from configurations import write
-from moto_account import PUBLIC_KEY, REGION, moto_account
+from support.cases.configurations import write
+from support.fakes.moto_account import PUBLIC_KEY, REGION, moto_account
 
 from nomad_testkit.errors import ExampleError
 from nomad_testkit.provision.apply import Context

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 from typing import Any
 
-from api_lab import AMI, Lab
+from support.labs.api_lab import AMI, Lab
 
 from nomad_testkit.errors import TerraformError
 from nomad_testkit.provision.terraform.deploy import terminate_strays

@@ -7,7 +7,7 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
-from configurations import OUTPUTS, write
+from support.cases.configurations import OUTPUTS, write
 
 from nomad_testkit import Example
 from nomad_testkit.errors import ExampleError
@@ -32,7 +32,7 @@ variable "nested" {
 }
 """
 SOURCES = ("terraform.tfvars", "terraform.tfvars.json", "a.auto.tfvars", "b.auto.tfvars.json", "c.auto.tfvars")
-"""In Terraform's order; tests/terraform compares it with OpenTofu's."""
+"""In Terraform's order; tests/hosts/terraform compares it with OpenTofu's."""
 
 
 @pytest.fixture

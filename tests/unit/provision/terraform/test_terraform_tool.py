@@ -3,8 +3,8 @@
 from pathlib import Path
 
 import pytest
-from configurations import write
-from fake_clusters import deployments_alone, run
+from support.cases.configurations import write
+from support.fakes.fake_clusters import deployments_alone, run
 
 from nomad_testkit.errors import PreflightError
 from nomad_testkit.provision.terraform.tool import checked, find_tool
@@ -134,6 +134,7 @@ def test_the_environment_of_a_user_does_not_disturb(path: Path, monkeypatch: pyt
     assert checked(program).version == "1.4.00"
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("path")
 def test_pytest_ends_before_the_first_test_where_there_is_none(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch

@@ -1,0 +1,3 @@
+from support.labs.tutorial_ci import runner
+
+__all__ = ["runner"]

@@ -1,3 +1,0 @@
-from tutorial_ci import runner
-
-__all__ = ["runner"]

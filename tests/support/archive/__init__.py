@@ -1,0 +1,1 @@
+"""Earlier releases, and the script that archives one in tests/releases."""

@@ -1,0 +1,1 @@
+"""Inputs and tables of cases that several tests share."""

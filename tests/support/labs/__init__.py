@@ -1,0 +1,1 @@
+"""Set-ups in which a test tries something: clouds, machines, repositories and tools."""

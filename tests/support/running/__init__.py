@@ -1,0 +1,1 @@
+"""What runs and watches the tests: limits, plugins of pytest, and coverage."""
