@@ -24,7 +24,7 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Select CI's tests, mark the tests that count what is on the machine, and keep each file's tests and hosts together.
+    """Select CI's tests, mark those that count what is on the machine, and keep each file's tests and hosts together.
 
     A bundled test that a module here imports, to share its cluster, runs only here.
     """

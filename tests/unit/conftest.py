@@ -67,7 +67,7 @@ def _required_programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module", autouse=True)
 def fresh_machine(_required_programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Hide this machine's cache, state and optional programs; a test that needs one of these belongs in tests/hosts/tools."""
+    """Hide this machine's cache, state and optional programs; a test that needs them belongs in tests/hosts/tools."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("NOMAD_TESTKIT_CACHE", str(tmp_path_factory.mktemp("cache")))
         patch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path_factory.mktemp("state")))

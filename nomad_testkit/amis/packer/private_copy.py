@@ -2,7 +2,6 @@
 
 import json
 import re
-import tempfile
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -14,6 +13,7 @@ from nomad_testkit.amis.packer.inbound import CIDRS, BuildInbound
 from nomad_testkit.amis.packer.needs import required_plugins
 from nomad_testkit.amis.packer.outline import Build, Outline
 from nomad_testkit.errors import PackerError
+from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.sweep.packer_leftovers import BUILDER_TAG, ami_name, key_pair_name
 
@@ -93,16 +93,16 @@ def private_copy(argument: Path, changes: Changes) -> Iterator[Path]:
 def written(outline: Outline) -> Iterator[Path]:
     """Yield a temporary copy of an edited template for Packer's command line; errors name the user's own files."""
     argument, folder = outline.argument, outline.folder
-    with tempfile.TemporaryDirectory(prefix="nomad-testkit-packer-") as root:
-        inside = _mirror(folder.resolve(), Path(root), {path.name for path in outline.files})
+    with scratch_folder() as root:
+        inside = _mirror(folder.resolve(), root, {path.name for path in outline.files})
         for path, file in outline.files.items():
             with (inside / path.name).open("xb") as copy:  # never through a link
                 copy.write(_edited(file, folder).encode())
         try:
             yield inside if argument.is_dir() else inside / argument.name
         except PackerError as error:
-            renamed = PackerError(str(error).replace(root, ""))
-            renamed.cause, renamed.log = error.cause.replace(root, ""), error.log.replace(root, "")
+            renamed = PackerError(str(error).replace(str(root), ""))
+            renamed.cause, renamed.log = error.cause.replace(str(root), ""), error.log.replace(str(root), "")
             raise renamed from None
 
 

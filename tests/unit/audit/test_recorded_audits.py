@@ -1,4 +1,4 @@
-"""Each rule fires on its defect and is silent on its look-alike, as tests/hosts/audit has recorded them on real hosts."""
+"""Each rule fires on its defect and is silent on its look-alike, as tests/hosts/audit has recorded them."""
 
 from functools import cache
 

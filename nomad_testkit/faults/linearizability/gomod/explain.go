@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"slices"
 	"sort"
 	"time"
 
@@ -25,7 +26,7 @@ func shrink(operations []operation, end int64, limit time.Duration) []operation 
 			returns = append(returns, *one.Returned)
 		}
 	}
-	sort.Slice(returns, func(i, j int) bool { return returns[i] < returns[j] })
+	slices.Sort(returns)
 	// A history that is illegal stays so, however it goes on.
 	first := sort.Search(len(returns), func(i int) bool { return illegal(until(operations, returns[i])) })
 	if first < len(returns) {
@@ -103,10 +104,7 @@ func draw(operations []operation, end int64, limit time.Duration, path, faultsPa
 		}
 		var annotations []porcupine.Annotation
 		for _, one := range faults {
-			until := one.End
-			if until > end {
-				until = end
-			}
+			until := min(one.End, end)
 			annotations = append(annotations, porcupine.Annotation{
 				Tag: "faults", Start: one.Start, End: until, Description: one.What, BackgroundColor: "#ffd5d5",
 			})

@@ -23,8 +23,8 @@ func (state register) is(value *string, index uint64) bool {
 
 // A register with compare-and-set. Every value is written once, so that it identifies its write, as the index does.
 var model = porcupine.Model{
-	Init: func() interface{} { return register{} },
-	Step: func(state, input, _ interface{}) (bool, interface{}) {
+	Init: func() any { return register{} },
+	Step: func(state, input, _ any) (bool, any) {
 		return step(state.(register), input.(operation))
 	},
 	Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
@@ -43,8 +43,8 @@ var model = porcupine.Model{
 		}
 		return found
 	},
-	DescribeOperation: func(input, _ interface{}) string { return input.(operation).Words },
-	DescribeState: func(state interface{}) string {
+	DescribeOperation: func(input, _ any) string { return input.(operation).Words },
+	DescribeState: func(state any) string {
 		now := state.(register)
 		switch {
 		case !now.there:
