@@ -19,7 +19,6 @@ import pytest
 import reference_pages
 from reference_api import members
 from reference_plumbing import listed_plumbing
-from suites import SUITES
 from support.documents import COMMANDS, DOCS, ROOT, Block, anchors, blocks, commands, links, pages, tokens
 
 import nomad_testkit
@@ -101,7 +100,7 @@ def assert_environments(words: list[str]) -> None:
     for after, word in zip(words[1:], words, strict=False):
         if word == "-e":
             for name in after.split(","):
-                assert name in SUITES or re.search(rf"(?m)^\[testenv:.*\b{name}\b", ini)
+                assert re.search(rf"(?m)^\[testenv:.*\b{name}\b|^    {name.removeprefix('ci-')}: ", ini), name
 
 
 @pytest.mark.parametrize("page", pages(), ids=lambda page: str(page.relative_to(ROOT)))

@@ -30,7 +30,7 @@ VARIABLES = {setting.variable for setting in table()} | {"NOMAD_TESTKIT_CACHE", 
 GITHUB, GITLAB = load(FOLDER / "aws-github-actions.yml"), load(FOLDER / "aws-gitlab-ci.yml")
 DEFINITIONS = pytest.mark.parametrize("definition", [GITHUB, GITLAB], ids=["github", "gitlab"])
 NODE_24 = {"checkout": 5, "setup-python": 6, "upload-artifact": 6, "download-artifact": 7, "cache": 5}
-NODE_24 |= {"configure-aws-credentials": 6}
+NODE_24 |= {"configure-aws-credentials": 6, "setup-go": 6}
 """The first major version of each action that does not run on Node 20."""
 
 

@@ -30,7 +30,8 @@ temporary_file = tempfile.TemporaryFile
 tempfile.TemporaryFile = lambda: os.read(signalled, 1) and temporary_file()
 """
 # The time begins to run once the program has started.
-ONCE_IT_RUNS = """import os, time_limit
+ONCE_IT_RUNS = """import os
+from support.running import time_limit
 from support.eventually import eventually
 wait = time_limit.Limited.wait
 started = lambda self: os.path.exists(self._command[-1]) and os.path.getsize(self._command[-1])
@@ -42,9 +43,7 @@ DEAF = PATIENT.replace("import os,", "import signal; signal.signal(2, signal.SIG
 def limited(program: str, folder: Path, *, seconds: float = 600, grace: float = 60, prefix: str = "") -> list[str]:
     """The command that runs a program, which writes its process id to a file, under a limit."""
     inner = [sys.executable, "-c", program, str(folder / "pid")]
-    code = (
-        f"{prefix}import sys; from time_limit import Limited; sys.exit(Limited({inner}, grace={grace}).wait({seconds}))"
-    )
+    code = f"{prefix}import sys; from support.running.time_limit import Limited; sys.exit(Limited({inner}, grace={grace}).wait({seconds}))"
     return [sys.executable, "-c", code]
 
 

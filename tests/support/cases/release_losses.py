@@ -15,7 +15,7 @@ from nomad_testkit.baseline.views.equipment import instance_facts, scaling_facts
 from nomad_testkit.baseline.views.files import files_of
 from nomad_testkit.baseline.views.network import Firewalls
 from nomad_testkit.baseline.views.permissions import statement_lines
-from nomad_testkit.baseline.wording import general
+from nomad_testkit.baseline.wording import general, message_key
 from nomad_testkit.cluster.missing_rules import Party
 from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.rendered.attributes import Attributes
@@ -91,7 +91,7 @@ def facts_of_hosts() -> Cases:
         ),
         "task exec": (task("3", **seen), task("1")),
         "task docker": ({"it starts": True}, {"it starts": False}),
-        "errors nomad": ({}, {"client.vault: failed to renew the token": True}),
+        "errors nomad": ({}, {message_key("client.vault: failed to renew the token"): True}),
         "findings": (
             findings.facts_of([("open-files-limit", "nomad may open 16384 files")]),
             findings.facts_of([("open-files-limit", "nomad may open 1024 files"), ("no-drain", "web-1 has no drain")]),

@@ -21,7 +21,7 @@ yield `Keyed`. If a release already has this failure, pass --released."""
 
 def families_of(module: str) -> dict[str, Callable[[], Cases]]:
     """Return the public generators of a module."""
-    members = vars(importlib.import_module(f"detectors.{module}"))
+    members = vars(importlib.import_module(f"support.detectors.{module}"))
     return {name: one for name, one in members.items() if name[0] != "_" and inspect.isgeneratorfunction(one)}
 
 

@@ -35,7 +35,7 @@ class AccountTarget(OnEc2):
     here: Mapping[str, Any] = HERE
 
     @contextmanager
-    def attach(self, description: Mapping[str, Any]) -> Iterator[AccountTarget]:
+    def attach(self, description: Mapping[str, Any], any_release: bool = False) -> Iterator[AccountTarget]:
         if self.gone:
             raise Ec2Error("no embedded cloud is at /run/cloud-0")
         assert description == self.here

@@ -10,6 +10,7 @@ import pytest
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.losses import is_loss
+from nomad_testkit.baseline.migration import stored_record
 from nomad_testkit.baseline.record import FILES, REACH, SUCCEEDS, SUITES, TIMERS, Group, Record
 from nomad_testkit.baseline.views.files import files_of
 from nomad_testkit.baseline.wording import general, safe_key
@@ -123,7 +124,8 @@ def test_a_port_of_a_job_has_to_stay_reachable(old: Any, new: Any, lost: bool) -
 )
 def test_a_stored_timer_without_a_name_is_not_gone(service: str, is_listed: bool) -> None:
     stored = {f"{safe_key(general(f'{service}.service'))} on clients": SUCCEEDS}
-    found = compare(Record({SUITES: Group({TIMERS: stored})}), Record({SUITES: Group({TIMERS: {}})}))
+    old = stored_record({"release": "0.9.0", **Record({SUITES: Group({TIMERS: stored})}).describe()})
+    found = compare(old, Record({SUITES: Group({TIMERS: {}})}))
     assert bool(found.differences) == is_listed
 
 

@@ -4,6 +4,7 @@ import dataclasses
 import importlib
 import inspect
 import pkgutil
+from annotationlib import Format, get_annotations
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
@@ -72,7 +73,10 @@ def made(kind: Any, host: SilentHost) -> Check[Any]:
         "Sequence[Any]": [Stored("a key", "/v1/kv/a", {}, dict)],
     }
     required = [one for one in dataclasses.fields(kind) if one.default is one.default_factory or one.name == "count"]
-    check: Check[Any] = kind(**{one.name: values[str(one.type)] for one in required})
+    types = {
+        name: text for base in kind.__mro__[::-1] for name, text in get_annotations(base, format=Format.STRING).items()
+    }
+    check: Check[Any] = kind(**{one.name: values[types[one.name]] for one in required})
     return check
 
 

@@ -60,7 +60,7 @@ def test_a_cloud_that_ends_while_all_are_listed_is_none(tmp_path: Path, monkeypa
 
 def test_down_refuses_while_a_cluster_is_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
     run, ec2 = Run.new(), Mock()
-    monkeypatch.setattr(cloud, "_attached", lambda name: nullcontext(ec2))
+    monkeypatch.setattr(cloud, "_attached", lambda name, **_: nullcontext(ec2))
     monkeypatch.setattr(cloud, "_describe", lambda _: {"cloud": "cloud-253", "runs": [run.run_id]})
     monkeypatch.setattr(cloud, "_content", lambda *_, **__: "a run")
     lock = run.lock
@@ -77,7 +77,7 @@ def test_a_cloud_that_stops_answering_is_named(tmp_path: Path, monkeypatch: pyte
 
     monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(tmp_path))
     monkeypatch.setattr(cloud, "_names", lambda: ["cloud-253"])
-    monkeypatch.setattr(cloud, "_attached", lambda name: nullcontext(SimpleNamespace(client=client)))
+    monkeypatch.setattr(cloud, "_attached", lambda name, **_: nullcontext(SimpleNamespace(client=client)))
     result = call("cloud", "list")
     assert result.exit_code == 0
     assert "cloud-253 cannot be described: Could not connect" in result.stderr
@@ -88,7 +88,7 @@ def test_its_variables_beat_the_endpoints_of_a_users_shell(tmp_path: Path, monke
     (tmp_path / SECRET_KEY).write_text(CREDENTIALS.secret_access_key)
     endpoint = "http://127.31.255.1"
     ec2 = SimpleNamespace(endpoint_url=endpoint, credentials=CREDENTIALS, state_dir=tmp_path, region="us-east-1")
-    monkeypatch.setattr(cloud, "_attached", lambda name: nullcontext(ec2))
+    monkeypatch.setattr(cloud, "_attached", lambda name, **_: nullcontext(ec2))
     monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
     monkeypatch.setenv("AWS_ENDPOINT_URL_EC2", "http://127.0.0.1:1")
     monkeypatch.setenv("AWS_USE_FIPS_ENDPOINT", "true")

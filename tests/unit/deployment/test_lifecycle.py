@@ -259,7 +259,7 @@ def test_the_runs_of_killed_processes_are_forgotten(
     stage: Stage, deploy: Deploy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     @contextmanager
-    def attach(description: Mapping[str, Any]) -> Iterator[None]:
+    def attach(description: Mapping[str, Any], any_release: bool) -> Iterator[None]:
         if description["name"] == "dead":
             raise Ec2Error("no embedded cloud is there")
         yield

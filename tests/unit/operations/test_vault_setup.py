@@ -26,7 +26,9 @@ def test_other_clusters_are_not_touched(kind: str) -> None:
 
 
 def test_old_nomad_is_refused() -> None:
-    cluster = Mock(target=EmbeddedTarget(Mock(), own_image=""), **{"nomad.version.return_value": "1.6.1"})
+    cluster = Mock(
+        target=EmbeddedTarget(Mock(is_outdated=False), own_image=""), **{"nomad.version.return_value": "1.6.1"}
+    )
     with pytest.raises(UsageError, match=r"needs Nomad 1.7.0 or newer, found 1.6.1"), dev_vault(cluster):
         pass
 

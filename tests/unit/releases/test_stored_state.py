@@ -50,7 +50,7 @@ def state(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 
 def test_the_history_of_runs_goes_on(state: Path) -> None:
     with closing(sqlite3.connect(state / "history.sqlite3")) as file:
-        stored = set(file.execute("SELECT run_id, name, seconds FROM figures WARCHIVE kind = 'phase'"))
+        stored = set(file.execute("SELECT run_id, name, seconds FROM figures WHERE kind = 'phase'"))
     history = RunHistory()
     before = history.last()
     assert len(stored) == 4

@@ -43,7 +43,8 @@ def accept(results: Sequence[Result]) -> list[Accepted]:
 
 def covers(known: Sequence[Result], found: Sequence[Result]) -> bool:
     assert found
-    return judge([], found, [], accept(known), TODAY).passed
+    stored = "".join(as_toml(one) for one in accept(known))
+    return judge([], found, [], parse_accepted(stored.encode(), Path("a.toml")), TODAY).passed
 
 
 def own(text: str) -> list[Result]:
@@ -96,7 +97,7 @@ def action(hosts: str, groups: Sequence[str] = ("web",)) -> list[Result]:
         (check, "no leader on {}", ONE, OTHER, f"{ONE}, {OTHER}"),
         (check, "{} is down", ONE, OTHER, f"{ONE} is down; {OTHER}"),
         (check, "{}", "2 of 3 run, after 60 s", "2 of 3 run, after 9 s", "0 of 3 run, after 60 s"),
-        (check, "web-1 {}", "lacks the driver a", "is missing the driver a", "is missing the driver b"),
+        (check, "web-1 {}", "sees no peers", "reports no peers", "reports no leader"),
         (job, "{} on web-0", "api[0] gets HTTP 404", "api[1] gets HTTP 404", "api[0] gets HTTP 503"),
         (job, "api lost {0}1 of 4{0} requests, with a longest outage of {0}.0 s", "2", "3", "30"),
         (crashes, "{}", "1", "1", "2"),
@@ -269,7 +270,8 @@ def test_a_destruction_is_accepted_until_the_start_has_it(monkeypatch: pytest.Mo
 )
 def test_an_entry_of_0_7_applies_unless_it_covered_too_much(found: list[Result], stored: str, is_covered: bool) -> None:
     text = as_toml(Accepted(found[0].id, (stored,), "known", subject=found[0].subject)).encode()
-    for file, applies in (("nomad-accepted.toml", is_covered), ("nomad-accepted/a.toml", False)):
+    is_item_too = stored.startswith("on ")
+    for file, applies in (("nomad-accepted.toml", is_covered), ("nomad-accepted/a.toml", is_item_too)):
         failures = judge([], found, [], parse_accepted(text, Path(file)), TODAY).failures
         assert ["of release 0.7" in one.remedy for one in failures] == ([] if applies else [True])
 

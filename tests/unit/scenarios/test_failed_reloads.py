@@ -27,8 +27,8 @@ IN_0_10 = (
 def test_the_start_of_a_usage_text_is_shown_instead_of_its_end() -> None:
     verdict = judge_reload(Reloaded("nomad.service", "/bin/kill -HUP", status=1, log=USAGE))
     assert isinstance(verdict, Broken)
-    first, second = verdict.seen.splitlines()
+    first, second = verdict.reason.splitlines()
     assert first.endswith("exited with 1: its command prints a usage text; it runs `/bin/kill -HUP`")
     assert second.startswith("its output begins with: Usage: | kill [options]")
-    earlier, today = (from_cause(Cause("action-failed", "reload of nomad"), seen) for seen in (IN_0_10, verdict.seen))
+    earlier, today = (from_cause(Cause("action-failed", "reload of nomad"), seen) for seen in (IN_0_10, verdict.reason))
     assert tuple(map(reworded, earlier.values)) == today.values

@@ -68,7 +68,7 @@ def test_a_run_that_has_made_more_than_what_was_there_is_kept(monkeypatch: pytes
     with pytest.raises(TeardownError, match=rf"{run.run_id}: the embedded EC2 has ended, .*: local_file\.mine\. Its"):
         teardown.forget_lost(run)
 
-    def gone(description: object) -> None:
+    def gone(description: object, any_release: bool) -> None:
         raise Ec2Error("it has ended")
 
     monkeypatch.setattr(targets, "attach_target", gone)
