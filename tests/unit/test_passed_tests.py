@@ -52,7 +52,10 @@ def run(tmp_path: Path) -> Run:
         ("raise KeyboardInterrupt", "bc"),
         ("assert False", "b"),
         ("request.addfinalizer(lambda: 1 / 0)", "b"),
-        ("import artifact_scan; request.config.stash[artifact_scan.FINDINGS] = ['a secret']; assert False", "abc"),
+        (
+            "from support.running import artifact_scan; request.config.stash[artifact_scan.FINDINGS] = ['a secret']; assert False",
+            "abc",
+        ),
     ],
 )
 def test_it_goes_on_with_what_has_not_passed(run: Run, in_b: str, left: str) -> None:

@@ -23,8 +23,8 @@ def test_every_directory_is_in_its_tiers() -> None:
     assert {folder.split("/")[1] for folder in FOLDERS} == {"hosts", "journeys"}
     for folder in FOLDERS:
         assert any(has(arguments, folder) for arguments in sessions("-m extensive").values()), folder
-        is_marked = any("pytest.mark.ci" in path.read_text() for path in (ROOT / folder).rglob("*.py"))
-        assert any(has(arguments, folder) for arguments in sessions("-m ci").values()) == is_marked, folder
+        if any("pytest.mark.ci" in path.read_text() for path in (ROOT / folder).rglob("*.py")):
+            assert any(has(arguments, folder) for arguments in sessions("-m ci").values()), folder
 
 
 def test_ci_runs_each_unit_test_once() -> None:

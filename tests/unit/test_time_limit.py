@@ -43,7 +43,8 @@ DEAF = PATIENT.replace("import os,", "import signal; signal.signal(2, signal.SIG
 def limited(program: str, folder: Path, *, seconds: float = 600, grace: float = 60, prefix: str = "") -> list[str]:
     """The command that runs a program, which writes its process id to a file, under a limit."""
     inner = [sys.executable, "-c", program, str(folder / "pid")]
-    code = f"{prefix}import sys; from support.running.time_limit import Limited; sys.exit(Limited({inner}, grace={grace}).wait({seconds}))"
+    code = f"{prefix}import sys; from support.running.time_limit import Limited\n"
+    code += f"sys.exit(Limited({inner}, grace={grace}).wait({seconds}))"
     return [sys.executable, "-c", code]
 
 

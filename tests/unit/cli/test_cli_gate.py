@@ -53,8 +53,7 @@ def test_all_failures_of_a_downloaded_verdict_are_added_once(nights: Nights) -> 
     for _ in range(2):
         json_answer("accept", "--all", "--from", "downloaded.json", "--reason", reason, "--until", "2099-01-01")
     assert [(one.reason, str(one.until)) for one in read_accepted(FILE)] == [("a", "None"), (reason, "2099-01-01")]
-    assert FILE.read_text().startswith("\ufeff# Ours.\n" + ENTRY)
-    assert (b"\n" in FILE.read_bytes().replace(b"\r\n", b""), Path(FOLDER).exists()) == (False, False)
+    assert (FILE.read_text(), len(list(Path(FOLDER).iterdir()))) == ("\ufeff# Ours.\n" + ENTRY, 1)
     assert nights.night(True)["releasable"]
 
 

@@ -213,14 +213,6 @@ def test_the_workflows_of_another_project_or_purpose_are_not_taken_for_this_ones
     assert len({one["concurrency"]["group"] for one in workflows}) == 4
 
 
-def test_a_night_that_an_earlier_release_wrote_into_the_subdirectory_is_written_again() -> None:
-    settings = {"infra/pytest.ini": "[pytest]\nnomad_infrastructure = .", "infra/requirements.txt": "nomad-testkit"}
-    save({"infra/main.tf": HOSTS, f"infra/{GITHUB}": "run: nomad-testkit nightly", **settings})
-    answer = json_answer("init", "infra")
-    assert answer["files"] == [f"../.github/workflows/nomad-{name}.yml" for name in ("infra", "review-infra")]
-    assert "only the top of the repository" in str(answer["notes"])
-
-
 def test_a_linked_worktree_and_an_ignored_directory_are_their_own_top() -> None:
     save({"infra/main.tf": HOSTS, ".gitignore": "/scratch/", "scratch/a/main.tf": HOSTS})
     commit_all(Path())

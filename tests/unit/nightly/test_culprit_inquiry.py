@@ -241,7 +241,7 @@ def test_aws_has_only_the_reruns_and_only_on_request(night: Night) -> None:
 
 def test_a_night_without_amis_tries_the_last_good_configuration(night: Night) -> None:
     night.candidate, night.start = Revision(), Revision({}, Path("earlier"), "last good")
-    night.behaves = lambda session: PASSED if session.given("example") == ["earlier"] else failed("a")
+    night.behaves = lambda session: PASSED if session.given("infrastructure") == ["earlier"] else failed("a")
     assert night.found().lines()[0].startswith("The cause is in tonight's configuration")
 
 

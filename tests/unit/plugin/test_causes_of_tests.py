@@ -9,6 +9,7 @@ import pytest
 from support.fakes.fake_clusters import FAKES, deployments_alone
 
 from nomad_testkit.errors import Cause
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.report.causes import excerpt, last_lines
 from nomad_testkit.report.collector import Collector, PhaseFacts
 from nomad_testkit.report.model import RunReport, TestRecord
@@ -77,7 +78,7 @@ def records(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, tests: s
     pytester.makepyfile(test_some=tests)
     with tempfile.TemporaryFile() as result:
         command = [sys.executable, "-m", "pytest", "-p", "nomad_testkit.plugin", "--nomad-report=page.html"]
-        command += [f"--nomad-night={result.fileno()}", *options]
+        command += [SessionRequest(reply_to=result.fileno()).option(pytester.path / "request.json"), *options]
         subprocess.run(command, cwd=pytester.path, pass_fds=[result.fileno()], check=False)
         result.seek(0)
         return list(pickle.load(result).tests)

@@ -82,7 +82,7 @@ def test_config_show_reports_it_too(pytester: pytest.Pytester, monkeypatch: pyte
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("option", ["ami", "from-ami", "example", "attach", "jobs", "nomad-version"])
+@pytest.mark.parametrize("option", ["ami", "from-ami", "infrastructure", "attach", "jobs", "nomad-version"])
 def test_an_empty_option_that_says_what_is_tested_is_refused(option: str, pytester: pytest.Pytester) -> None:
     result = pytester.runpytest("--collect-only", f"--nomad-{option}=")
     assert result.ret == pytest.ExitCode.USAGE_ERROR

@@ -43,11 +43,14 @@ def test_rollout():
 """
 
 
-def session(pytester: pytest.Pytester, *options: str) -> RunReport:
+def session(pytester: pytest.Pytester, *options: str, apart: str | None = None) -> RunReport:
     """Run pytest as a night does, and return what it hands over."""
     with tempfile.TemporaryFile() as result:
         command = [sys.executable, "-m", "pytest", "-p", "nomad_testkit.plugin", "--nomad-report=page.html"]
-        command += [f"--nomad-night={result.fileno()}", *options]
+        command += [
+            SessionRequest(reply_to=result.fileno(), apart=apart).option(pytester.path / "request.json"),
+            *options,
+        ]
         subprocess.run(command, cwd=pytester.path, pass_fds=[result.fileno()], check=False)
         result.seek(0)
         report: RunReport = pickle.load(result)
@@ -77,7 +80,7 @@ def test_the_rollout_has_a_worker_that_the_other_does_not_wait_for(
     deployments_alone(pytester, monkeypatch)
     pytester.makeconftest(FAKES)
     pytester.makepyfile(test_some=APART + "\ndef test_more(nomad_cluster):\n    pass\n")
-    report = session(pytester, "--numprocesses=2", "--nomad-apart=rollout")
+    report = session(pytester, "--numprocesses=2", apart="rollout")
     workers = {test.nodeid.partition("::")[2]: test.worker for test in report.tests}
     assert report.outcome == "passed"
     assert workers["test_cluster"] == workers["test_more"] != workers["test_rollout"]

@@ -6,6 +6,7 @@ import json
 import pytest
 from support.fakes.fake_clusters import deployments_alone, run
 
+from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.runs.substituted import FILE, store_substitutions, stored_substitutions
 from nomad_testkit.substitutions import HEADING
 
@@ -41,7 +42,8 @@ def test_every_output_has_each_substitution_once(
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", str(pytester.path / "summary.md"))
     pytester.makepyfile(TESTS)
     store_substitutions(pytester.path / "night", ["Debian stands in for Ubuntu"])
-    result = run(pytester, "-q", "--nomad-report=page.html", "--nomad-substitutions=night", *workers)
+    request = SessionRequest(substitutions="night").option(pytester.path / "request.json")
+    result = run(pytester, "-q", "--nomad-report=page.html", request, *workers)
     result.assert_outcomes(passed=5)
     lines = stored_substitutions(pytester.path / "night")
     assert [line.split()[0] for line in lines] == ["Debian", "subnet-a", "swapon"]
