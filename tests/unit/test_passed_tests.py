@@ -53,7 +53,7 @@ def run(tmp_path: Path) -> Run:
         ("assert False", "b"),
         ("request.addfinalizer(lambda: 1 / 0)", "b"),
         (
-            "from support.running.artifact_scan import FINDINGS; request.config.stash[FINDINGS] = ['a secret']; assert False",
+            "import support.running.artifact_scan as s; request.config.stash[s.FINDINGS] = ['a secret']; assert False",
             "abc",
         ),
     ],

@@ -1,6 +1,7 @@
 """The time limit of suites: what ends in time is not touched, what does not is interrupted, and then killed."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -107,3 +108,11 @@ def test_a_command_is_interrupted_when_the_time_of_all_suites_is_up(
     assert said in output
     assert output.endswith(end)
     assert (tmp_path / "pid").exists() == starts
+
+
+def test_the_cpu_time_of_a_suite_is_noted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TOX_ENV_NAME", "busy")
+    monkeypatch.setenv("SUITE_TIMES", str(tmp_path / "times"))
+    busy = "import time\nwhile time.process_time() < 1: pass"
+    start([sys.executable, str(LIMIT), "600", sys.executable, "-c", busy]).communicate(timeout=240)
+    assert re.fullmatch(r"busy: \d+ s, [1-9] CPU-s\n", (tmp_path / "times").read_text())

@@ -171,8 +171,8 @@ def _remove(cgroup: Path) -> None:
         cgroup.rmdir()
 
 
-def _note_times(seconds: float, cpu_seconds: float) -> None:
-    if name := os.environ.get("TOX_ENV_NAME"):
+def _note_times(name: str, seconds: float, cpu_seconds: float) -> None:
+    if name:
         line = f"{name}: {seconds:.0f} s, {cpu_seconds:.0f} CPU-s\n"
         _write(line.encode())
         with Path(os.environ.get("SUITE_TIMES", os.devnull)).open("a") as file:
@@ -185,11 +185,12 @@ def main() -> int:
     if seconds <= 0:
         _write(f"time_limit: no time is left: not running {' '.join(sys.argv[2:])}\n".encode())
         return TIME_IS_UP
-    begun = time.monotonic()
+    # The command does not get the name, since its own tests run this script too.
+    begun, name = time.monotonic(), os.environ.pop("TOX_ENV_NAME", "")
     with cpu_counted() as cpu_seconds:
         limited = Limited(sys.argv[2:])
         status = limited.wait(seconds)
-        _note_times(time.monotonic() - begun, cpu_seconds())
+        _note_times(name, time.monotonic() - begun, cpu_seconds())
     if not limited.shows_secrets():
         return status
     # Otherwise the next run would leave out the test that prints the secret, and pass.
