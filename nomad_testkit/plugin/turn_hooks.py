@@ -6,8 +6,9 @@ cluster meanwhile.
 
 import sys
 from collections.abc import Generator, Iterator
+from contextlib import suppress
 from functools import partial
-from types import CodeType, FunctionType, ModuleType
+from types import CodeType, FunctionType, LazyImportType, ModuleType
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -111,13 +112,21 @@ def _is_test_code(function: FunctionType, item: pytest.Item) -> bool:
 def _referred_to(function: FunctionType) -> list[object]:
     """List the globals that a function's code names, and their members if they are modules."""
     names = set(_names(function.__code__))
-    found = [function.__globals__[name] for name in names & function.__globals__.keys()]
+    found = [_resolved(function.__globals__[name]) for name in names & function.__globals__.keys()]
     found += [sys.modules[name] for name in names & sys.modules.keys()]  # an import inside the function
     for value in found:  # it grows by the modules' modules
         if isinstance(value, ModuleType):
-            members = [vars(value)[name] for name in names & vars(value).keys()]
+            members = [_resolved(vars(value)[name]) for name in names & vars(value).keys()]
             found += [member for member in members if not any(member is known for known in found)]
     return [*found, vars(function).get("__wrapped__")]
+
+
+def _resolved(value: object) -> object:
+    """Return what a lazy import stands for. One that fails is left to the test that uses it."""
+    if isinstance(value, LazyImportType):
+        with suppress(Exception):
+            return value.resolve()
+    return value
 
 
 def _names(code: CodeType) -> Iterator[str]:

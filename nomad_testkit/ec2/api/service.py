@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 lazy from moto.autoscaling.models import autoscaling_backends
-lazy from moto.core import DEFAULT_ACCOUNT_ID
 lazy from moto.core.utils import get_service_model
 lazy from moto.ec2.models import ec2_backends
 lazy from moto.iam.models import iam_backends
@@ -27,19 +26,15 @@ from nomad_testkit.ec2.vpc.network import CloudAddresses
 from nomad_testkit.ec2.vpc.subnets import Subnets
 from nomad_testkit.errors import Ec2Error
 lazy from nomad_testkit.ec2.access_key import AccessKey
-lazy from nomad_testkit.ec2.api.authorization import Authorizer
 lazy from nomad_testkit.ec2.api.downloads import PublicDownloads
-lazy from nomad_testkit.ec2.api.installation import install
-lazy from nomad_testkit.ec2.api.principals import Principals
 lazy from nomad_testkit.ec2.api.route53 import records
 lazy from nomad_testkit.ec2.api.security_groups import security_groups
-lazy from nomad_testkit.ec2.api.server import ApiApplication, ApiServer
+lazy from nomad_testkit.ec2.api.server import ApiServer
 lazy from nomad_testkit.ec2.api.sites import with_sites
 lazy from nomad_testkit.ec2.api.vpcs import subnets
 lazy from nomad_testkit.ec2.balancers.certificates import Certificates
 lazy from nomad_testkit.ec2.balancers.haproxy import Haproxy
 lazy from nomad_testkit.ec2.balancers.registry import Balancers
-lazy from nomad_testkit.ec2.imds.metadata import Metadata
 lazy from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgress
 lazy from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
 lazy from nomad_testkit.ec2.vpc.resolver import Record
@@ -97,6 +92,15 @@ class CloudApi:
         self._views: dict[str, tuple[int, InstanceView]] = {}
         """The last view of the instance at each address, with the lock's version at that time."""
         with _no_aws_environment():
+            # Not lazily: moto reads the environment as it loads, and these load before `install` patches it.
+            from moto.core import DEFAULT_ACCOUNT_ID
+
+            from nomad_testkit.ec2.api.authorization import Authorizer
+            from nomad_testkit.ec2.api.installation import install
+            from nomad_testkit.ec2.api.principals import Principals
+            from nomad_testkit.ec2.api.server import ApiApplication
+            from nomad_testkit.ec2.imds.metadata import Metadata
+
             self._account = DEFAULT_ACCOUNT_ID
             self._undo.enter_context(install(self._hardware))
             self._warm_up()

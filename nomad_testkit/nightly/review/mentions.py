@@ -27,7 +27,7 @@ _IMPLIED = {
     r"\bgit (archive|bundle|ls-files)": (".",),
 }
 """What Ansible, make and git read without being told."""
-_IMPORT = re.compile(r"(?m)^[ \t]*(?:from|import) \.*([\w.]+)")
+_IMPORT = re.compile(r"(?m)^[ \t]*(?:lazy +)?(?:from|import) \.*([\w.]+)")
 _READ_BY_FUNCTION = re.compile(r'\b(?:template)?file\w*\(\s*("[^"\n]*")')
 _READ_BY_PACKER = re.compile(r'\b(?:scripts?|sources?|playbook_files?)"?\s*[=:]\s*("[^"\n]*"|\[[^\]]*\])')
 _TARGET = r"""(?:\w+ */ *)?f?["']?(?P<target>[\w$@{}./+-]+)["']?"""

@@ -103,6 +103,10 @@ LAYOUTS = {
         | {"pytest.ini": f"{INI}nomad_tests = t", "t/test_a.py": "import lib.a", "lib/a.py": "TOP / 'infra' / name"},
         {ALL: "infra/doc/a.md a.md t/test_b.py", "configuration tests": "infra/b.tf", "": "t/README.md"},
     ),
+    "a lazy import": (
+        {"pytest.ini": f"{INI}nomad_tests = t", "t/test_a.py": "lazy import lib.a", "lib/a.py": "TOP / 'infra' / name"},
+        {"configuration tests": "infra/b.tf"},
+    ),
     "all at the top": (
         {"pytest.ini": "[pytest]\nnomad_infrastructure = .\nnomad_template = .", "a.pkr.hcl": ""}
         | {"main.tf": 'locals { a = [file("a.tftpl"), file("a.sh")] }'},

@@ -62,6 +62,7 @@ def test_two_sharing_tests_can_both_go_on_to_change_hosts(tmp_path: Path, pool: 
 
 TESTS = """
 import pytest
+import lazy_helpers
 import nomad_testkit.operations
 from nomad_testkit import operations
 from nomad_testkit.operations import drained as renamed, require_healthy
@@ -80,6 +81,7 @@ def test_yes_member(): nomad_testkit.operations.cut_power
 def test_yes_own_fixture(scaled): pass
 def test_yes_inner_import():
     from nomad_testkit.faults import Faults
+def test_yes_lazy_member(): lazy_helpers.roll
 def test_no_same_name(job=None): job.scale(2)
 def test_no_harmless(): require_healthy
 """
@@ -87,5 +89,6 @@ def test_no_harmless(): require_healthy
 
 @pytest.mark.ci
 def test_a_change_of_hosts_is_foreseen_by_the_identity_of_the_operation(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(lazy_helpers="lazy from nomad_testkit.operations import roll")
     items = pytester.getitems(TESTS)
     assert {item.name: changes_hosts(item) for item in items} == {item.name: "_yes_" in item.name for item in items}
