@@ -76,7 +76,7 @@ def test_the_suite_passes_and_the_teardown_leaves_nothing(project: Project, tool
     shutil.copytree(CONFIGURATION.with_name("with_job"), folder, dirs_exist_ok=True)
     run = project.start(
         # The policy for what Terraform made is in force in the other tests of this folder.
-        *("-p", "no:least_policy", "-rP"),
+        *("-p", "no:support.running.least_policy", "-rP"),
         *("--pyargs", "nomad_testkit.suite.test_cluster", "test_rollout.py", "nomad_testkit.suite.test_terraform"),
         *("-m", "colocated", "--nomad-example", str(folder)),
         *("--nomad-servers", "1", "--nomad-clients", "1", "--nomad-terraform", str(tool.path)),

@@ -29,7 +29,7 @@ def test_the_suite_passes_with_a_var_file_alone(project: Project, tool: Tool) ->
     (project.folder / "test.tfvars").write_text('team = "platform"\n')
     (project.folder / "test_own.py").write_text(OWN_TEST)
     run = project.start(
-        *("-p", "no:least_policy", "-v", "-m", "colocated", "test_own.py"),
+        *("-p", "no:support.running.least_policy", "-v", "-m", "colocated", "test_own.py"),
         *("--pyargs", "nomad_testkit.suite.test_cluster", "nomad_testkit.suite.test_terraform"),
         *(
             "--nomad-example",

@@ -49,7 +49,7 @@ def test_the_plan_is_judged_although_the_earlier_cluster_does_not_form(project: 
     edit(old / "main.tf", "set -e", "exit 1")
     (old / "bucket.tf").write_text('resource "aws_s3_bucket" "uploads" {}\n')
     run = project.start(
-        *("-p", "no:least_policy", "--pyargs", "nomad_testkit.suite.test_rollout", "-m", "rollout"),
+        *("-p", "no:support.running.least_policy", "--pyargs", "nomad_testkit.suite.test_rollout", "-m", "rollout"),
         *(f"--nomad-from-infrastructure={old}", f"--nomad-infrastructure={CONFIGURATION}"),
         *("--nomad-servers=1", "--nomad-clients=1", f"--nomad-terraform={tofu}"),
     )
