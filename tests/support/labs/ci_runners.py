@@ -18,7 +18,7 @@ from nomad_testkit.downloads.cache import Cache
 from support.fakes import ci_stand_ins
 from support.labs.workflows import SUDO, write_program
 
-PACKAGES = ("act ==0.2.87", "actionlint ==1.7.12", "git-lfs", "nodejs 24.*", "rsync", "shellcheck", "zstd")
+PACKAGES = ("act ==0.2.87", "actionlint ==1.7.12", "git-lfs", "nodejs 26.*", "rsync", "shellcheck", "zstd")
 GITLAB_CI_LOCAL = "gitlab-ci-local@4.75.1"
 ROLES = {name: f"arn:aws:iam::123456789012:role/{name}" for name in ("nightly", "promote")}
 _CLOSED = """ip link set lo up && mount -t tmpfs -o mode=755 tmpfs /run && mkdir -m 1777 /run/lock &&
