@@ -1,6 +1,7 @@
 """An AWS account simulated by moto, and a run that is deployed to it and swept."""
 
 import sys
+import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache
@@ -10,7 +11,7 @@ import boto3
 import pytest
 from moto import mock_aws
 from moto.moto_api._internal.models import moto_api_backend
-from moto.server import ThreadedMotoServer
+from moto.server import DomainDispatcherApplication, ThreadedMotoServer
 
 from nomad_testkit.examples.example import Example
 from nomad_testkit.provision.apply import Plan, apply
@@ -54,8 +55,18 @@ def moto_account(monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
 @contextmanager
 def moto_server() -> Iterator[str]:
     """Serve an empty account over HTTP."""
+    lock = threading.Lock()
+
+    class OneAtATime(DomainDispatcherApplication):
+        """Requests are atomic on AWS. In moto, two that revoke a group's rules at once may remove a third rule."""
+
+        def __call__(self, environ: dict[str, Any], start_response: Any) -> Any:
+            with lock:
+                return super().__call__(environ, start_response)
+
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setenv("MOTO_EC2_LOAD_DEFAULT_AMIS", "false")
+        monkeypatch.setattr("moto.moto_server.threaded_moto_server.DomainDispatcherApplication", OneAtATime)
         moto_api_backend.reset()  # all servers of a process share their state
         server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
         server.start()
