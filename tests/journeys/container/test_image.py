@@ -36,8 +36,12 @@ def name() -> Iterator[str]:
         podman("volume", "create", made)
         cache = Path(podman("volume", "inspect", "--format={{.Mountpoint}}", made).strip(), "cache")
         cache.mkdir()
-        kinds = [Cache().root / kind for kind in ("agents", "base-image", "packer")]
-        subprocess.run(["cp", "--archive", *kinds, cache], check=True)
+        root = Cache().root
+        # A hidden entry is one that another run is still making.
+        entries = [one for kind in ("agents", "base-image", "packer") for one in root.glob(f"{kind}/[!.]*")]
+        subprocess.run(
+            ["cp", "--archive", "--parents", *(one.relative_to(root) for one in entries), cache], cwd=root, check=True
+        )
         yield made
     finally:
         podman("volume", "rm", "--force", made)
@@ -57,7 +61,7 @@ def test_the_documented_command_remembers_the_last_night_and_leaves_the_report_t
 
     def night() -> Any:
         done = subprocess.run(["bash", "-ec", command], cwd=team, check=True, stdout=subprocess.PIPE, text=True)
-        assert "is the last good AMI of 'team'" in done.stdout
+        assert "is the last good AMI of 'team " in done.stdout
         return json.loads((team / "nomad-artifacts/night.json").read_text())
 
     first, second = night(), night()
