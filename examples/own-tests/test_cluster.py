@@ -8,7 +8,7 @@ def test_it_forms(nomad_cluster):
 
 
 def test_a_job_runs(nomad_cluster):
-    with nomad_cluster.submitted("web.nomad.hcl", count=2) as job:
+    with nomad_cluster.submitted("bundled:web", count=2) as job:
         nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, 2), within=60)
         # .raw is python-nomad's client, for calls that the kit's client has no method for.
         groups = nomad_cluster.nomad.raw.job.get_summary(job.id)["Summary"].values()

@@ -352,7 +352,7 @@ class AllocationsRunning(JobCheck):
     a failure within the last 8 s does not count, and `require` fails if a task crashes within its `min_healthy_time`.
     A job that cannot be placed is Broken at once, with Nomad's reasons, so wait for NodesReady before submitting.
 
-    >>> with cluster.submitted("exec.nomad.hcl", count=3) as job:  # doctest: +SKIP
+    >>> with cluster.submitted("bundled:exec", count=3) as job:  # doctest: +SKIP
     ...     require(cluster, AllocationsRunning(job), within=60)
     """
 
@@ -393,7 +393,7 @@ class Spread(JobCheck):
     On its host, each allocation has a process with the allocation's id in its environment (`NOMAD_ALLOC_ID`), with any
     driver. Without SSH only Nomad is asked. A job that cannot be placed is Broken, as in AllocationsRunning.
 
-    >>> with cluster.submitted("web.nomad.hcl", count=6) as job:  # doctest: +SKIP
+    >>> with cluster.submitted("bundled:web", count=6) as job:  # doctest: +SKIP
     ...     require(cluster, Spread(job, clients=3), within=60)
     """
 
@@ -435,7 +435,7 @@ class BatchCompleted(JobCheck):
     A job that cannot be placed, or that is dead with a failed task, is Broken at once, and so is one without
     allocations: a group's count of 0 would leave nothing to look at.
 
-    >>> with cluster.submitted("batch.nomad.hcl", message="hello") as job:  # doctest: +SKIP
+    >>> with cluster.submitted("bundled:batch", message="hello") as job:  # doctest: +SKIP
     ...     require(cluster, BatchCompleted(job, output="hello"), within=30)
     """
 

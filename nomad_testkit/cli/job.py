@@ -109,9 +109,9 @@ def run(
     """Submit the job in FILE, and wait until it is deployed, or until a batch job is complete.
 
     FILE is an HCL file, a JSON file as printed by `nomad job inspect` or `nomad job run -output`, or a bundled
-    job. If the job cannot be placed, its deployment fails or needs a promotion, or a task fails, Nomad's reasons are
-    shown and the exit code is 1. So it is if a check of a service fails, or a host's firewall cuts it off. The job
-    stays registered, as with `nomad job run`.
+    job: bundled:web, bundled:batch or bundled:exec. If the job cannot be placed, its deployment fails or needs a
+    promotion, or a task fails, Nomad's reasons are shown and the exit code is 1. So it is if a check of a service
+    fails, or a host's firewall cuts it off. The job stays registered, as with `nomad job run`.
 
     Variables work as with `nomad job run`: --var overrides --var-file, which overrides NOMAD_VAR_name in the
     environment. The job declares their types.

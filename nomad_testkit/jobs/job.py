@@ -47,7 +47,7 @@ class Job(BaseJob):
     The methods that change it return once Nomad has accepted the change; a check then waits for the result. They raise
     JobError, with the cause and a task's last output.
 
-    >>> with cluster.submitted("web.nomad.hcl", count=2) as job:  # doctest: +SKIP
+    >>> with cluster.submitted("bundled:web", count=2) as job:  # doctest: +SKIP
     ...     job.scale(3)
     ...     cluster.require(AllocationsRunning(job))
     """

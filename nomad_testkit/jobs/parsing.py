@@ -1,7 +1,6 @@
 """Convert a job file to JSON, with Nomad's own parser."""
 
 import json
-import logging
 import os
 import shutil
 import subprocess
@@ -10,7 +9,6 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from nomad_testkit import substitutions
 from nomad_testkit.errors import AgentApiError, AgentSourceError, Cause, TestkitError, UsageError, errors_as, stable
 from nomad_testkit.jobs.files import (
     JobSource,
@@ -30,8 +28,6 @@ from nomad_testkit.programs import complete
 lazy from nomad_testkit.agents.clients.nomad import NomadClient
 lazy from nomad_testkit.downloads.agents.sources import cached_agent
 lazy from nomad_testkit.downloads.cache import Cache
-
-logger = logging.getLogger(__name__)
 
 UNPARSABLE, IN_HCL1 = "job-unparsable", "job-in-hcl1"
 """The kinds of causes of a job that Nomad cannot parse."""
@@ -64,9 +60,6 @@ def parse_with(
 ) -> Json:
     """Do as `parse`, with variables of any name."""
     job_source = read_source(source)
-    if job_source.is_bundled:
-        line = f"the bundled job {source} is used: no such file is in the current directory, or beside the test"
-        substitutions.state(line, logger.warning)
     if (job := job_source.json()) is not None:
         if given := [*variables, *map(str, var_files)]:
             raise UsageError(f"{job_source.label}: a job in JSON takes no variables, found {', '.join(given)}")

@@ -10,7 +10,7 @@ from typing import Any
 
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused, causes_of
-from nomad_testkit.jobs.files import Text, assignments, canonical, read_source, shared_variables
+from nomad_testkit.jobs.files import Text, assignments, canonical, check_var_files, read_source, shared_variables
 from nomad_testkit.jobs.job import ID_TAKEN
 from nomad_testkit.jobs.parsing import IN_HCL1, parse
 from nomad_testkit.jobs.search import job_files
@@ -105,6 +105,7 @@ def read_jobs(cluster: Cluster, patterns: Iterable[str | Path], var_files: Itera
         shared = [values.file(str(file)) for file in var_files]
         for file in shared:  # or else every job would be listed as one that has never worked
             assignments(file)
+        check_var_files(shared, paths)
     except values.Wrong as expected:
         raise UsageError(f"expected {expected}") from None
     except OSError as error:

@@ -113,7 +113,7 @@ def test_a_client_takes_no_work(cluster: Cluster) -> None:
 
 
 def test_checks_of_jobs(cluster: Cluster) -> None:
-    with cluster.submitted("web.nomad.hcl", count=CLIENTS) as job:
+    with cluster.submitted("bundled:web", count=CLIENTS) as job:
         cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, CLIENTS), within=SECONDS)
         assert "2 clients" in verdict_of(cluster, Spread(job, clients=CLIENTS + 1))
         assert job.name in verdict_of(cluster, ServiceHealthy(job.name, CLIENTS + 1))
@@ -123,7 +123,7 @@ def test_checks_of_jobs(cluster: Cluster) -> None:
         with stopped(victim, "nomad"):
             # Its tasks run on; it is Nomad that does not know of them any more.
             assert "nomad" in verdict_of(cluster, UnitsActive())
-    with cluster.submitted("batch.nomad.hcl", message="hello") as job:
+    with cluster.submitted("bundled:batch", message="hello") as job:
         cluster.require(BatchCompleted(job, output="hello"), within=SECONDS)
         assert "goodbye" in verdict_of(cluster, BatchCompleted(job, output="goodbye"))
 
@@ -168,7 +168,7 @@ def test_a_client_whose_nomad_is_started_again_and_again(cluster: Cluster) -> No
 
 
 def test_servers_that_are_cut_off_from_each_other_are_not_believed(cluster: Cluster) -> None:
-    with cluster.submitted("web.nomad.hcl", count=CLIENTS) as job:
+    with cluster.submitted("bundled:web", count=CLIENTS) as job:
         stale: tuple[Check[Any], ...] = (
             NodesReady(CLIENTS),
             Registered("nomad-client", CLIENTS),

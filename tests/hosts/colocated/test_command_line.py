@@ -285,13 +285,13 @@ def test_reach_tells_why_by_rules_listener_and_a_connection(shell: Shell) -> Non
 
 
 def test_jobs_run_and_are_stopped(shell: Shell) -> None:
-    told = json_answer("job", "run", "web.nomad.hcl", "--var", "count=2")
+    told = json_answer("job", "run", "bundled:web", "--var", "count=2")
     assert told["failure"] is None
     assert [one["status"] for one in told["allocations"]] == ["running"] * 2
     # Again, with another number: what runs from before counts only as far as it stays.
-    told = json_answer("job", "run", "web.nomad.hcl", "--var", "count=1")
+    told = json_answer("job", "run", "bundled:web", "--var", "count=1")
     assert [one["status"] for one in told["allocations"] if one["desired"] == "run"] == ["running"]
-    told = json_answer("job", "run", "batch.nomad.hcl", "--var", "message=hello")
+    told = json_answer("job", "run", "bundled:batch", "--var", "message=hello")
     assert {one["status"] for one in told["allocations"]} == {"complete"}
     assert json_answer("job", "status")["jobs"][-1]["job"] == "web"
     assert json_answer("job", "status", "web")["not_placed"] == []
@@ -301,7 +301,7 @@ def test_jobs_run_and_are_stopped(shell: Shell) -> None:
     assert "did you mean web" in result.stderr
     result = call("job", "stop", "web", "--purge")
     assert (result.exit_code, result.stdout) == (0, "web is stopped\n")
-    result = call("job", "run", "web.nomad.hcl", "--detach")
+    result = call("job", "run", "bundled:web", "--detach")
     assert (result.exit_code, result.stderr) == (0, "")  # without a word of what is waited for
     assert call("job", "stop", "web", "--purge").exit_code == 0
 

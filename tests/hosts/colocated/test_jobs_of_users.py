@@ -215,7 +215,7 @@ def test_a_task_that_keeps_crashing_does_not_run(nomad_cluster: Cluster) -> None
 
 def test_a_service_that_is_restarted_gets_its_port_back(nomad_cluster: Cluster) -> None:
     """As by `nomad job restart`: the old process leaves connections in the kernel for a minute."""
-    with nomad_cluster.submitted("web.nomad.hcl", count=1) as job:
+    with nomad_cluster.submitted("bundled:web", count=1) as job:
         nomad_cluster.require(AllocationsRunning(job), ServiceHealthy(job.name, 1), within=SECONDS)
         (allocation,) = job.allocations()
         allocation.restart()
@@ -359,7 +359,7 @@ def test_files_are_found_where_nomads_own_command_finds_them(
 
 @pytest.mark.parametrize("wrapped", [True, False])
 def test_a_job_in_json_runs(nomad_cluster: Cluster, tmp_path: Path, wrapped: bool) -> None:
-    with nomad_cluster.submitted("batch.nomad.hcl", message="from JSON") as job:
+    with nomad_cluster.submitted("bundled:batch", message="from JSON") as job:
         nomad_cluster.require(BatchCompleted(job), within=SECONDS)
         inspected = nomad_cluster.nomad.job(job.id)  # which is what `nomad job inspect` prints, wrapped
         job.stop(purge=False)

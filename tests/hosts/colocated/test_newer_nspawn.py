@@ -46,7 +46,7 @@ def test_a_cluster_runs_an_isolated_job(nomad_settings: Settings, tmp_path: Path
     with (
         open_target(settings, progress=print) as target,
         deployed(settings, example, target=target, progress=print) as cluster,
-        cluster.submitted("exec.nomad.hcl") as job,
+        cluster.submitted("bundled:exec") as job,
     ):
         cluster.clients[0].run("test -d /run/host/unix-export")  # older versions do not make it
         cluster.require(AllocationsRunning(job), within=120)

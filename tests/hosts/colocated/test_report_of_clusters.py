@@ -22,7 +22,7 @@ def test_forms(nomad_cluster):
 
 def test_runs(nomad_cluster):
     # The page draws what is there at the end, and a purged job leaves nothing.
-    job = Job(nomad_cluster.nomad, prepare(nomad_cluster.nomad, "batch.nomad.hcl", message="hello"))
+    job = Job(nomad_cluster.nomad, prepare(nomad_cluster.nomad, "bundled:batch", message="hello"))
     job.nomad.register(job.spec)
     nomad_cluster.require(BatchCompleted(job, output="hello"), within=240)
 

@@ -173,7 +173,7 @@ def test_another_cluster_at_the_same_address_is_refused(tmp_path: Path) -> None:
         assert call(made, {}, "connect", "staging", "--allow-faults").returncode == 0
         kill(staging)
         start_nomad(made)
-        for command in (["check"], ["status"], ["job", "run", "batch.nomad.hcl"], ["shell", "-c", drain]):
+        for command in (["check"], ["status"], ["job", "run", "bundled:batch"], ["shell", "-c", drain]):
             done = call(made, {}, *command)
             assert (done.returncode, "expected staging, found a cluster" in done.stdout + done.stderr) == (1, True)
         assert call(made, {}, "connect", "staging").returncode == 0

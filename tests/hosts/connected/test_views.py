@@ -17,7 +17,7 @@ import os, signal
 from nomad_testkit.checks import AllocationsRunning
 
 def test_that_is_killed(nomad_cluster):
-    with nomad_cluster.submitted("exec.nomad.hcl", driver="raw_exec") as job:
+    with nomad_cluster.submitted("bundled:exec", driver="raw_exec") as job:
         nomad_cluster.require(AllocationsRunning(job))
         os.kill(os.getpid(), signal.SIGKILL)
 """

@@ -37,7 +37,7 @@ def test_it_works(nomad_cluster, nomad_target, half):
     for host in nomad_cluster.hosts:
         assert host.address == host.instance.public_ip
         assert host.run("hostname").stdout.startswith("ip-172-31-")
-    with nomad_cluster.submitted("web.nomad.hcl", count=1):
+    with nomad_cluster.submitted("bundled:web", count=1):
         pass
     print("cluster", nomad_cluster.run_id, "expires", nomad_cluster.expires)
 """

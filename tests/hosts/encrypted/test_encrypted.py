@@ -80,7 +80,7 @@ def test_an_agent_dies(nomad_cluster):
 
 def test_a_job_finds_no_room(nomad_cluster):
     nomad_cluster.require(NodesReady(1), within=240)
-    with nomad_cluster.submitted("unplaceable/memory.nomad.hcl") as job:
+    with nomad_cluster.submitted("bundled:unplaceable/memory") as job:
         nomad_cluster.require(AllocationsRunning(job), within=240)
 
 

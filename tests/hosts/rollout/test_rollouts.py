@@ -162,7 +162,7 @@ def test_a_rollout_without_a_drain_is_red_and_says_why(nomad_cluster: Cluster, o
     for client in nomad_cluster.clients:  # the example's clients would drain themselves
         client.run("sed -i /^ExecStop=/d /etc/systemd/system/nomad.service && systemctl daemon-reload", sudo=True)
     # It ends with the cluster: stopping it would wait until Nomad has missed the terminated clients.
-    job = prepare(nomad_cluster.nomad, "web.nomad.hcl", count=2)
+    job = prepare(nomad_cluster.nomad, "bundled:web", count=2)
     nomad_cluster.nomad.register(job)
     nomad_cluster.require(ServiceHealthy(job["Name"], 2), within=WITHIN)
     with (

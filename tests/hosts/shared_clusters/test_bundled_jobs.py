@@ -13,7 +13,6 @@ from nomad_testkit.modules.bundle import fixtures_dir
 pytestmark = pytest.mark.nomad_topology("colocated", "separate", "encrypted")
 
 JOBS = fixtures_dir() / "jobs"
-"""By their paths: with only a name, a bundled job stands in for a missing file, and the verdict says so."""
 
 
 def test_the_bundled_jobs_run(nomad_cluster: Cluster, nomad_example: Example) -> None:

@@ -10,7 +10,7 @@ COMMANDS = """
     up nomad-consul-colocated-cluster --name trial --servers 1 --clients 1
     status trial
     check
-    job run exec.nomad.hcl
+    job run bundled:exec
     job logs exec
     down trial
 """

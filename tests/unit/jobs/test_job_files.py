@@ -6,7 +6,6 @@ import runpy
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
 
@@ -19,9 +18,7 @@ from nomad_testkit.jobs.files import (
     read_source,
     variables_of,
 )
-from nomad_testkit.jobs.parsing import parse
 from nomad_testkit.modules.bundle import fixtures_dir
-from nomad_testkit.substitutions import collected
 
 
 @pytest.mark.parametrize(
@@ -56,7 +53,9 @@ def test_a_job_that_no_server_would_take_is_refused_at_once(text: str, reason: s
 @pytest.mark.parametrize(
     ("name", "hint"),
     [
-        ("wbe.nomad.hcl", "; did you mean web.nomad.hcl?"),
+        ("web.nomad.hcl", 'for the bundled job of that name, write "bundled:web"'),
+        ("bundled:wbe", "there is no job bundled:wbe; did you mean bundled:web?"),
+        ("bundled:../jobs/web", "there is no job"),
         ("mien.hcl", "; did you mean mine.hcl?"),
         ("jbos/mine.hcl", "; did you mean jobs?"),
         ("jobs/miin.hcl", "; did you mean mine.hcl?"),
@@ -73,9 +72,7 @@ def test_a_job_file_that_is_nearly_right(tmp_path: Path, monkeypatch: pytest.Mon
         read_source(name)
 
 
-def test_a_job_beside_the_calling_code_comes_before_the_bundled_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_job_is_found_here_or_beside_the_calling_code(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     (tests := tmp_path / "tests").mkdir()
     (tests / "test_web.py").write_text('found = read_source("web.nomad.hcl")')
@@ -84,18 +81,16 @@ def test_a_job_beside_the_calling_code_comes_before_the_bundled_one(
         source: JobSource = runpy.run_path(str(tests / "test_web.py"), {"read_source": read_source})["found"]
         return source
 
-    assert found().is_bundled
     (tests / "web.nomad.hcl").write_text("beside")
-    assert (found().text, found().is_bundled) == ("beside", False)
+    assert found().text == "beside"
     (tmp_path / "web.nomad.hcl").write_text("here")
     assert found().text == "here"
 
 
-@pytest.mark.parametrize(("source", "stated"), [("web.nomad.hcl", 1), (fixtures_dir() / "jobs/web.nomad.hcl", 0)])
-def test_a_bundled_job_is_stated_unless_its_path_is_given(source: str | Path, stated: int) -> None:
-    with collected() as lines:
-        parse(Mock(parse=lambda *_, **__: {"ID": "web"}), source)
-    assert [line.startswith("the bundled job web.nomad.hcl is used") for line in lines] == [True] * stated
+@pytest.mark.parametrize("name", ["web", "web.nomad.hcl", "unplaceable/memory"])
+def test_a_bundled_job_has_a_prefix(name: str) -> None:
+    file = fixtures_dir() / "jobs" / f"{name.partition('.')[0]}.nomad.hcl"
+    assert read_source(f"bundled:{name}").text == file.read_text()
 
 
 # -- JSON

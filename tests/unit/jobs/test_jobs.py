@@ -11,7 +11,6 @@ import pytest
 from nomad_testkit.errors import AgentApiError, UsageError, WaitTimeout
 from nomad_testkit.jobs.files import JobSource, literal, read_source
 from nomad_testkit.jobs.job import Job, prepare, submitted
-from nomad_testkit.modules.bundle import fixtures_dir
 
 SPEC: dict[str, Any] = {
     "ID": "web",
@@ -120,14 +119,11 @@ def refused(status: int | None) -> AgentApiError:
 # -- where it comes from
 
 
-def test_a_users_own_file_comes_before_a_bundled_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_is_read_or_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    found = read_source("batch.nomad.hcl")
-    assert Path(found.label) == fixtures_dir() / "jobs" / "batch.nomad.hcl"
-    assert 'job "batch"' in found.text
     Path("batch.nomad.hcl").write_text("mine")
     assert read_source("batch.nomad.hcl") == JobSource("batch.nomad.hcl", "mine", Path())
-    with pytest.raises(UsageError, match=r"no job file none\.hcl: expected a file at .*none\.hcl or .*fixtures.*none"):
+    with pytest.raises(UsageError, match=r"no job file none\.hcl: expected a file at .*none\.hcl or .*unit/jobs/none"):
         read_source("none.hcl")
 
 
@@ -171,7 +167,7 @@ def test_a_job_that_nomad_cannot_parse_is_the_users_error_and_another_status_is_
 def test_a_variable_that_the_job_does_not_declare_is_refused(nomad: Any) -> None:
     """Nomad itself would pass over it, and a misspelt name would change nothing."""
     with pytest.raises(UsageError, match=r"batch\.nomad\.hcl: the job declares message, driver, count, but not mesage"):
-        prepare(nomad, "batch.nomad.hcl", mesage="x")
+        prepare(nomad, "bundled:batch", mesage="x")
     with pytest.raises(UsageError, match="declares no variables, but not x"):
         prepare(nomad, "job {}", x=1)
     assert nomad.calls == []

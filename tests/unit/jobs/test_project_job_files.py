@@ -1,13 +1,14 @@
 """Which files are a project's jobs, how the settings and `init` find them, and which variables each job gets."""
 
 import os
+import re
 from pathlib import Path
 
 import pytest
 from support.command_line import json_answer
 
 from nomad_testkit import Settings
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, UsageError
 from nomad_testkit.jobs.files import shared_variables
 from nomad_testkit.jobs.search import is_job_file, job_files
 from nomad_testkit.settings.ini_files import IniFiles
@@ -154,17 +155,21 @@ def test_a_job_gets_the_variables_that_it_declares_and_not_those_of_another(tmp_
 
 
 @pytest.mark.parametrize(
-    ("file", "warnings"),
+    ("file", "message"),
     [
-        ("all.hcl", ["found tga, which no job declares, so it has no effect; did you mean tag?"]),
-        ("web.vars.hcl", ["found size, which web.nomad does not declare", "found tga, which web.nomad does not"]),
+        ("all.hcl", "all.hcl: found tga, which no job declares; did you mean tag?"),
+        ("web.vars.hcl", "found size, tga, which web.nomad does not declare; remove it"),
     ],
 )
-def test_a_variable_that_no_job_gets_is_reported(tmp_path: Path, file: str, warnings: list[str]) -> None:
+def test_a_variable_that_no_job_declares_is_refused(tmp_path: Path, file: str, message: str) -> None:
     jobs = write(tmp_path, {"web.nomad": 'variable "tag" {}\n' + JOB, "db.nomad": 'variable "size" {}\n' + JOB})
-    with pytest.warns(UserWarning, match="has no effect") as warned:
-        assert shared_variables(jobs[0], write(tmp_path, {file: "tga = 1\nsize = 2"}), jobs) == ""
-    assert all(text in str(one.message) for text, one in zip(warnings, warned, strict=True))
+    with pytest.raises(UsageError, match=re.escape(message)):
+        shared_variables(jobs[0], write(tmp_path, {file: "tga = 1\nsize = 2"}), jobs)
+
+
+def test_a_run_may_select_one_of_the_jobs_that_share_a_file(tmp_path: Path) -> None:
+    web, _ = write(tmp_path, {"a/web.nomad": 'variable "tag" {}\n' + JOB, "b/db.nomad": 'variable "size" {}\n' + JOB})
+    assert shared_variables(web, write(tmp_path, {"all.hcl": "tag = 1\nsize = 2"}), [web]) == "tag = 1\n"
 
 
 @pytest.mark.parametrize("values", ['tag = "1"', '{"tag": "1"}'])

@@ -4,6 +4,7 @@ import copy
 import json
 import traceback
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -172,12 +173,12 @@ def test_variables_may_have_the_names_of_options(nomad: Mock) -> None:
         assert variables_in(job) == ["count = 5", 'name = "b"', 'var_files = "f"']
 
 
-def test_an_option_that_hides_a_variable_gets_a_warning(nomad: Mock) -> None:
+def test_an_option_that_hides_a_variable_is_refused(nomad: Mock) -> None:
     with (
-        pytest.warns(UserWarning, match=r"count= is an option.*write variables=\{'count': ...\}"),
-        submitted(nomad, HIDING, count=2, variables={"name": "a", "var_files": "f"}) as job,
+        pytest.raises(UsageError, match=r"count= is an option.*write variables=\{'count': ...\}"),
+        submitted(nomad, HIDING, count=2, variables={"name": "a", "var_files": "f"}),
     ):
-        assert job.count == 4
+        pass
 
 
 def test_a_variable_called_variables_stays_a_keyword(nomad: Mock) -> None:
@@ -208,12 +209,8 @@ def test_any_exception_gets_the_tasks_without_changing_its_identity(nomad: Mock)
     assert failures_of(raised.value, "a test") == failures_of(KeyError("x"), "a test")
 
 
-@pytest.mark.parametrize(
-    ("more", "warnings"), [("", 0), ('group "other" {\ncount = 1\n}', 1), ("meta {\nsize = var.count\n}", 1)]
-)
-def test_an_option_that_does_the_same_gets_no_warning(
-    nomad: Mock, recwarn: pytest.WarningsRecorder, more: str, warnings: int
-) -> None:
+@pytest.mark.parametrize("more", ["", 'group "other" {\ncount = 1\n}', "meta {\nsize = var.count\n}"])
+def test_an_option_may_hide_a_variable_only_if_it_does_the_same(nomad: Mock, more: str) -> None:
     text = f'variable "count" {{}}\njob "shop" {{\ngroup "a" {{\ncount = var.count\n}}\n{more}\n}}'
-    with submitted(nomad, text, count=1):
-        assert len(recwarn.list) == warnings
+    with pytest.raises(UsageError) if more else nullcontext(), submitted(nomad, text, count=1) as job:
+        assert {group["Count"] for group in job.spec["TaskGroups"]} == {1}
