@@ -1,7 +1,6 @@
 """An example.toml: what is read from it, and how each mistake in it is reported."""
 
 import re
-import warnings
 from pathlib import Path
 from typing import Any
 
@@ -244,19 +243,18 @@ def test_any_other_name_of_a_group_is_accepted(folder: Path, name: str) -> None:
     assert with_group(folder, name).groups == (name,)
 
 
-@pytest.mark.parametrize("action", ["default", "error"])
 @pytest.mark.parametrize(
     ("text", "meant"), [("${var.size}", "${size}"), ("${ size }", "${size}"), ("${var.other}", "${NAME}")]
 )
-def test_a_reference_of_terraform_stays_text_with_a_warning(folder: Path, text: str, meant: str, action: Any) -> None:
-    (folder / "example.toml").write_text(TOML.replace('"${marks}"', f'{{ a = "{text} ${text} ${{size}}" }}'))
-    with warnings.catch_warnings(record=True, action=action) as told:
-        (group,) = Example.load(folder).replace(size=5).render()
-    assert group.module.security_group_tags == {"a": f"{text} {text} 5"}
-    (warning,) = told
-    assert warning.filename == str(folder / "example.toml")
-    assert str(warning.message) == (
-        f"nomad_testkit: groups.servers.inputs.security_group_tags.a: found {text}, which stays text; "
+def test_a_reference_of_terraform_is_refused_unless_escaped(folder: Path, text: str, meant: str) -> None:
+    (folder / "example.toml").write_text(TOML.replace('"${marks}"', f'{{ a = "${text} ${{size}}" }}'))
+    (group,) = Example.load(folder).replace(size=5).render()
+    assert group.module.security_group_tags == {"a": f"{text} 5"}
+    (folder / "example.toml").write_text(TOML.replace('"${marks}"', f'{{ a = "{text}" }}'))
+    with pytest.raises(ExampleError) as raised:
+        Example.load(folder)
+    assert str(raised.value).endswith(
+        f"groups.servers.inputs.security_group_tags.a: found {text}; "
         f"expected {meant} for a declared variable, or ${text} for text"
     )
 
