@@ -105,7 +105,7 @@ def apply_waivers(
     waived: list[tuple[Finding, Waiver]] = []
     unused, expired = [], []
     for given in waivers:
-        waiver = replace(limited := given.limited(groups), reason=redact(limited.reason))
+        waiver = replace(given, reason=redact(given.reason))
         if waiver.accepted().is_expired(today):
             expired.append(waiver)
             continue
