@@ -30,7 +30,7 @@ from nomad_testkit.audit import HostFacts, Report
 from nomad_testkit.audit.facts import Cloud
 from nomad_testkit.audit.observe import AUTOPILOT
 from nomad_testkit.checks import Leader, Ok, Pending
-from nomad_testkit.errors import AgentApiError
+from nomad_testkit.errors import AgentApiError, UsageError
 from nomad_testkit.targets import as_target
 
 TOKEN = "5c1a7e0d-93b2-4f68-a1d4-7be02c9f3a56"
@@ -177,11 +177,11 @@ def test_no_rule_fails_on_a_broken_cluster(after: Report) -> None:
 
 @pytest.mark.ci
 @pytest.mark.parametrize("command", ["swapoon --show", "swapoon | wc -l", "ls --shwo", "systemctl shwo", "if true"])
-def test_a_mistyped_command_warns(command: str, hosts: dict[str, Host]) -> None:
+def test_a_mistyped_command_is_refused(command: str, hosts: dict[str, Host]) -> None:
     facts = HostFacts(hosts["servers-0"], "servers-0", frozenset(), Cloud())
     assert facts.run("ls /missing; grep missing /etc/hostname") == facts.run("command -v vector") == ""
-    with pytest.warns(UserWarning, match="may be mistyped"):
-        assert facts.run(command) in ("", "0")
+    with pytest.raises(UsageError, match="was rejected"):
+        facts.run(command)
 
 
 @pytest.mark.ci

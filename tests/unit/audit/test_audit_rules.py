@@ -126,25 +126,27 @@ def test_a_rule_that_raises_fails_alone_with_its_line():
     assert (found.not_checked, found.passed) == ({"broken": said}, ())
 
 
-def test_a_mistyped_setting_is_none_with_a_warning():
-    agent = host(config={"Telemetry": {"PrometheusMetrics": False}, "Drain": None}).agents["nomad"]
+def test_a_mistyped_setting_is_an_error_of_its_rule():
+    facts = host(config={"Telemetry": {"PrometheusMetrics": False}, "Drain": None})
+    agent, path = facts.agents["nomad"], "Telemetry.prometheus_metrics"
     assert [agent.setting("Drain.Deadline"), agent.setting("Other", None)] == [None, None]
-    said = r"no setting Telemetry\.prometheus_metrics.*PrometheusMetrics"
-    with pytest.warns(UserWarning, match=said) as warned:
-        assert agent.setting("Telemetry.prometheus_metrics") is None
-    assert warned[0].filename == __file__
-    with pytest.raises(NotChecked, match=said):
-        agent.required_setting("Telemetry.prometheus_metrics")
+    found = judge(ClusterFacts([facts], Cloud()), [own("mine", lambda _: ["on"] if agent.setting(path) else [])])
+    (error,) = found.findings
+    assert (error.severity, found.passed) == ("error", ())
+    assert f"no setting {path}; did you mean PrometheusMetrics?" in error.found
+    with pytest.raises(NotChecked, match="did you mean PrometheusMetrics"):
+        agent.required_setting(path)
 
 
-@pytest.mark.parametrize(("stderr", "warnings"), [("", 0), ("sh: 1: vector: not found", 1)])
-def test_a_rule_finds_that_a_binary_is_missing(stderr, warnings, recwarn):
+@pytest.mark.parametrize(
+    ("stderr", "said"), [("", "vector is not installed"), ("sh: 1: comand: not found", "rejected: sh: 1: comand")]
+)
+def test_a_missing_binary_is_a_finding_and_a_rejected_command_an_error(stderr, said):
     facts = host()
     facts.host.run = lambda command, **_: CommandResult(127, "", stderr)
     mine = own("mine", lambda host: [] if host.run("command -v vector") else ["vector is not installed"])
     found = judge(ClusterFacts([facts], Cloud()), [mine])
-    assert ([one.found for one in found.findings], found.not_checked) == (["vector is not installed"], {})
-    assert len([one for one in recwarn if "may be mistyped" in str(one.message)]) == warnings
+    assert ([said in one.found for one in found.findings], bool(found.not_checked)) == ([True], bool(stderr))
 
 
 def test_a_finding_with_a_key_is_the_same_in_other_words():

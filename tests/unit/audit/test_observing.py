@@ -114,10 +114,9 @@ def test_a_setting_that_an_option_or_a_later_file_overrides_is_not_compared() ->
     assert list(on_disk.compared("nomad", "/a", {"Region": "us"})) == [("region", "eu", "us")]
 
 
-def test_a_command_that_cannot_run_gets_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("nomad_testkit.audit.facts.warn_of_input", warn := stub())
-    facts_of(host(run=shell({"": CommandResult(126, "", "Permission denied")}))).run("/etc/hosts")
-    assert "may be mistyped: Permission denied" in warn.call_args.args[1]
+def test_a_command_that_cannot_run_is_refused() -> None:
+    with pytest.raises(UsageError, match="`/etc/hosts` was rejected: Permission denied"):
+        facts_of(host(run=shell({"": CommandResult(126, "", "Permission denied")}))).run("/etc/hosts")
 
 
 def test_a_waiver_is_unused_only_if_its_rule_was_checked() -> None:
