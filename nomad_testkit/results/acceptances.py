@@ -7,7 +7,7 @@ from datetime import UTC, date, datetime
 from itertools import chain
 from pathlib import Path
 
-from nomad_testkit.results.coverage import Item, without_check_output
+from nomad_testkit.results.coverage import Item
 from nomad_testkit.results.result import OF_THE_PLAN, ONCE, PASSED, Result, id_of
 
 _DESTRUCTION = re.compile(r"\bis (destroyed|replaced)\b")
@@ -110,16 +110,10 @@ class Matcher:
         """Yield the acceptances of each item, the base's for a new group, and those of each sentence of release 0.7."""
         if result.is_fatal:
             return
-        yield [
-            self._covering(result, Item(value)) or self._covering(result, Item(without_check_output(value)))
-            for value in result.values
-        ]
+        yield [self._covering(result, Item(value)) for value in result.values]
         yield [self._inherited(result, Item(value)) for value in result.values_on_base]
         if not result.needs_items:
-            yield [
-                self._with_value(result, sentence) or self._with_value(result, without_check_output(sentence))
-                for sentence in result.sentences
-            ]
+            yield [self._with_value(result, sentence) for sentence in result.sentences]
 
     def _inherited(self, result: Result, item: Item) -> list[Accepted]:
         """A new group is not to blame for what all its peers in the base have. A file's entry covers no other group."""

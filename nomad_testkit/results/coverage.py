@@ -15,13 +15,14 @@ _GROUP = re.compile(r"(?:(\d{1,9}) )?([\w-]*#)")
 _HOSTS = re.compile(rf"<{_GROUP.pattern}(, {_GROUP.pattern})*>")
 
 
-def without_check_output(text: str) -> str:
-    """Return a text as releases up to 0.9 had it, which did not ask a client for the output of its health check.
+def wider_forms(values: Sequence[str]) -> list[tuple[str, ...]]:
+    """Return some values without the output of a health check, and without their groups. Neither covers them.
 
-    >>> without_check_output("<clients-#>: check 'alive' is critical: HTTP GET #: 404 Not Found")
-    "<clients-#>: check 'alive' is critical: no output"
+    >>> wider_forms(["on web: <web-#>: check 'alive' is critical: 404 Not Found"])
+    [("on web: <web-#>: check 'alive' is critical: no output",), ("<web-#>: check 'alive' is critical: 404 Not Found",)]
     """
-    return _CHECK_OUTPUT.sub(r"\1: no output", text)
+    without_output = tuple(_CHECK_OUTPUT.sub(r"\1: no output", value) for value in values)
+    return [without_output, tuple(Item(value).text for value in values)]
 
 
 class Item:

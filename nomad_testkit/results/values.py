@@ -63,6 +63,11 @@ def places_of(
     return places
 
 
+def on_group(group: str, value: str) -> str:
+    """Return a value that is about one group, before `located` has seen it."""
+    return f"on {_GENERATED.sub('#', group)}: {value}"
+
+
 def roles_or_name(place: str) -> str:
     """Return a place as baselines, and the acceptances of release 0.7, have stored it."""
     return place.rpartition("/")[2]
@@ -85,9 +90,11 @@ def located(result: Result, places: Mapping[str, str], peers: Mapping[str, Seque
         share = f"{len(failed)} of " if failed and failed != hosts else ""
         if result.kind == FINDING and result.is_loss:  # a baseline does not record how many hosts have it
             share = "some of "
-        values += [f"on {share}{place}: {value}" for value in result.values]
+        # A result about a host that is gone has its group already, but none of that group's other names.
+        own = [value.removeprefix(f"on {place.partition('/')[0]}: ") for value in result.values]
+        values += [f"on {share}{place}: {value}" for value in own]
         sentences += [f"on {roles_or_name(place)}: {value}" for value in result.masked_values]
-        on_base += [f"on {share}{one}: {value}" for one in older.get(place) or [place] for value in result.values]
+        on_base += [f"on {share}{one}: {value}" for one in older.get(place) or [place] for value in own]
     values_on_base = () if on_base == values else tuple(on_base)
     return replace(result, values=tuple(values), sentences=tuple(sentences), values_on_base=values_on_base)
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import date
 
 from nomad_testkit.results.acceptances import Accepted, Matcher, receipts_in, unspent
+from nomad_testkit.results.coverage import wider_forms
 from nomad_testkit.results.reasons import by_cause
 from nomad_testkit.results.result import (
     CHECK,
@@ -191,6 +192,14 @@ def _with_hint(failure: Result, with_spent: Matcher, by_sentences: Matcher) -> R
         hint += " If every night does this by design, add `recurring = true` to its entry."
     elif by_sentences.accepting(replace(failure, needs_items=False)):
         hint = "An entry in the form of release 0.7 does not cover it; delete that entry, and accept it again."
+    elif any(map(by_sentences.accepting, _without_details(failure))):
+        hint = "Its acceptance is missing the check's output or the group; delete that entry, and accept it again."
     else:
         return failure
     return replace(failure, remedy=f"{failure.remedy} {hint}".strip())
+
+
+def _without_details(failure: Result) -> list[Result]:
+    """List a failure in the forms that earlier releases have stored, and that said too little."""
+    forms = zip(wider_forms(failure.values), wider_forms(failure.sentences), strict=True)
+    return [replace(failure, values=values, sentences=sentences, values_on_base=()) for values, sentences in forms]

@@ -38,7 +38,7 @@ from nomad_testkit.operations.joining import HostsJoined
 from nomad_testkit.operations.rollout.replacement import running_jobs
 from nomad_testkit.results.of_errors import FOUND, failures_of, with_results
 from nomad_testkit.results.result import CHECK, FAILED, Result
-from nomad_testkit.results.values import value_of
+from nomad_testkit.results.values import on_group, value_of
 from nomad_testkit.scenarios.actions.calls import http_probes, try_calls
 from nomad_testkit.scenarios.jobs.options import JobOptions, given_options
 from nomad_testkit.scenarios.jobs.proof import SETTLE
@@ -139,25 +139,31 @@ def _services(cluster: Cluster, node: str, *states: str) -> tuple[str, ...]:
     return tuple(sorted(one["Name"] for one in services if not (one.get("DesiredTransition") or {}).get("Migrate")))
 
 
-def undrained(cluster: Cluster, before: Mapping[str, Client]) -> Iterator[str]:
+def undrained(cluster: Cluster, before: Mapping[str, Client]) -> list[str]:
     """Describe each client that was terminated before its services had moved. Raises AgentApiError.
 
-    Nomad's records decide, since a lucky request misses the moment in which a service is gone.
+    Nomad's records decide, since a lucky request misses the moment in which a service is gone. If there is such a
+    client, the idle ones without a drain follow: which group has lost a service is up to the scheduler.
     """
     running = {host.instance_id for host in cluster.hosts}
     nodes = {node["ID"]: node for node in cluster.nomad.nodes()} if before else {}
+    harmed, idle = [], []
     for instance_id, client in before.items():
         if instance_id in running or client.node not in nodes:  # a hook may purge the node after its drain
             continue
-        name = f"{cluster.names.get(instance_id, '')} ({instance_id})"
+        name, node = f"{cluster.names.get(instance_id, '')} ({instance_id})", nodes[client.node]
         left = _services(cluster, client.node, "running", "lost", "unknown")
-        if _last_drain(nodes[client.node]) == client.last_drain and (ran := left or client.services):
-            yield (
+        has_drained = _last_drain(node) != client.last_drain
+        if not has_drained and (ran := left or client.services):
+            harmed.append(
                 f"{name} was terminated without a drain while it ran {', '.join(ran)}; drain clients first, by "
                 "`drain_on_shutdown` or a lifecycle hook"
             )
+        elif not has_drained:
+            idle.append(f"{name} was terminated without a drain too, while it ran no service")
         elif left:
-            yield f"{name} was terminated before its drain had moved {', '.join(left)}{_cut_short(nodes[client.node])}"
+            harmed.append(f"{name} was terminated before its drain had moved {', '.join(left)}{_cut_short(node)}")
+    return [*harmed, *idle] if harmed else []
 
 
 def _cut_short(node: Json) -> str:
@@ -299,8 +305,7 @@ class Baseline:
             raise with_results(CheckFailed(_listing([one.cause for one in failures])), failures)
 
     def _undrained(self) -> list[Result]:
-        # Which allocations a client had is up to the scheduler.
-        return [_failed("Drained", text, FOUND) for text in undrained(self.cluster, self.clients)]
+        return list(map(_not_drained, undrained(self.cluster, self.clients)))
 
     def _others(self, ami: str, groups: Collection[str] | None) -> list[Result]:
         hosts = self.cluster.hosts if groups is None else self.cluster.in_groups(*groups)
@@ -357,6 +362,12 @@ class Baseline:
 
 def _failed(check: str, cause: str, *values: str) -> Result:
     return Result(CHECK, check, FAILED, cause, values=values)
+
+
+def _not_drained(cause: str) -> Result:
+    """Return the failure of a client's group; `cause` begins with its name. Its allocations are up to the scheduler."""
+    group = cause.partition(" (")[0].rpartition("-")[0]
+    return Result(CHECK, "Drained", FAILED, cause, values=(on_group(group, FOUND),), hosts=(group,))
 
 
 def _failure(judge: Callable[[], object]) -> CheckFailed | WaitTimeout | None:

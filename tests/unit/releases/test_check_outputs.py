@@ -1,4 +1,6 @@
-"""What was accepted before a failing health check had its output stays accepted."""
+"""What was accepted before a failing health check had its output has to be renewed."""
+
+from pathlib import Path
 
 import pytest
 
@@ -6,6 +8,7 @@ from nomad_testkit.errors import Cause
 from nomad_testkit.results.acceptances import Accepted, accepting, utc_today
 from nomad_testkit.results.of_errors import from_cause
 from nomad_testkit.results.result import Result
+from nomad_testkit.results.verdict import judge
 
 NOT_FOUND = "HTTP GET http://172.31.0.5:25000/wrong: 404 Not Found"
 
@@ -16,11 +19,14 @@ def failure(check: str, output: str) -> Result:
 
 
 @pytest.mark.parametrize("stored", ["values", "sentences"])  # 0.7 has stored the sentences
-def test_an_acceptance_without_output_covers_that_check_with_any(stored: str) -> None:
+def test_an_acceptance_without_output_covers_no_other_and_asks_for_its_renewal(stored: str) -> None:
     earlier = failure("alive", "no output")
-    accepted = [Accepted(earlier.id, getattr(earlier, stored), "known", may_have_sentences=stored == "sentences")]
-    assert accepting(failure("alive", NOT_FOUND), accepted, utc_today()) == accepted
-    assert accepting(failure("ready", NOT_FOUND), accepted, utc_today()) == []
+    values = getattr(earlier, stored)
+    accepted = [Accepted(earlier.id, values, "known", file=Path("a.toml"), may_have_sentences=stored == "sentences")]
+    assert accepting(earlier, accepted, utc_today()) == accepted
+    for check, is_renewal in (("alive", True), ("ready", False)):
+        (left,) = judge((), [failure(check, NOT_FOUND)], (), accepted, utc_today()).failures
+        assert ("delete that entry, and accept it again" in left.remedy) == is_renewal
 
 
 def test_an_acceptance_with_output_covers_no_other() -> None:

@@ -1,5 +1,6 @@
 """The verdict on a rollout, from what the agents answer before and after it."""
 
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -13,8 +14,18 @@ from nomad_testkit.audit.waivers import parse_waivers
 from nomad_testkit.errors import AgentApiError, CheckFailed
 from nomad_testkit.operations import Baseline
 from nomad_testkit.operations.joining import HostsJoined, Membership
+from nomad_testkit.results.acceptances import Accepted, accepting, utc_today
+from nomad_testkit.results.result import Result
+from nomad_testkit.results.values import located
+from nomad_testkit.results.verdict import judge
 from nomad_testkit.scenarios.rollout import rehearsal as baseline
-from nomad_testkit.scenarios.rollout.rehearsal import Client, NoStaleServices, new_findings, stored_objects, undrained
+from nomad_testkit.scenarios.rollout.rehearsal import (
+    Client,
+    NoStaleServices,
+    new_findings,
+    stored_objects,
+    undrained,
+)
 from nomad_testkit.wait import Ok, Pending
 
 NO_ACLS = AgentApiError("nomad", "url", 400, "ACL support disabled")
@@ -176,3 +187,42 @@ def test_a_new_finding_fails_unless_it_is_waived_or_could_not_be_seen_before(mon
     with pytest.raises(CheckFailed, match=r"^new audit finding: imdsv1 on clients-2: HttpTokens is optional; [^\n]*$"):
         taken.verify(within=0)
     taken.verify(within=0, waivers=parse_waivers(["imdsv1: our agents are old"], ["imdsv1"], "ini"))
+
+
+def not_drained(host: str, places: dict[str, str]) -> Result:
+    nomad = SimpleNamespace(nodes=lambda: [{"ID": "n"}], get=lambda path: [])
+    cluster: Any = SimpleNamespace(hosts=[], nomad=nomad, names={"i-1": host})
+    before = Baseline(cluster, (), {"i-1": Client("n", "", ("web[0]",))}, (), (), Report())
+    (failure,) = before._undrained()
+    return located(failure, places)
+
+
+@pytest.mark.parametrize(
+    ("host", "places", "is_covered"),
+    [
+        ("gpu-pool-7", {"gpu-pool": "gpu-pool"}, True),
+        ("batch-0", {"batch": "batch/gpu-pool"}, True),  # it was renamed
+        ("web-0", {"web": "web"}, False),
+        ("web-0", {}, False),
+    ],
+)
+def test_an_accepted_missing_drain_covers_only_its_group(host: str, places: dict[str, str], is_covered: bool) -> None:
+    known = not_drained("gpu-pool-0", {"gpu-pool": "gpu-pool"})
+    accepted = [Accepted(known.id, known.values, "It needs no drain.")]
+    assert bool(accepting(not_drained(host, places), accepted, utc_today())) == is_covered
+
+
+def test_an_accepted_missing_drain_without_a_group_asks_for_its_renewal() -> None:
+    found = not_drained("web-0", {"web": "web/nomad_clients"})
+    old = Accepted(found.id, ("found",), "Known.", file=Path("a.toml"))
+    (failure,) = judge((), [found], (), [old], utc_today()).failures
+    assert "accept it again" in failure.remedy
+
+
+@pytest.mark.parametrize(("services", "named"), [((), []), (("web[0]",), ["web-0", "idle-0"])])
+def test_the_groups_without_a_drain_do_not_depend_on_where_a_service_ran(services: Any, named: list[str]) -> None:
+    nodes = [{"ID": "web"}, {"ID": "idle"}, {"ID": "drained", "LastDrain": {"StartedAt": "today"}}]
+    nomad = SimpleNamespace(nodes=lambda: nodes, get=lambda path: [])
+    before = {name: Client(name, "", services if name == "web" else ()) for name in ("idle", "web", "drained")}
+    cluster: Any = SimpleNamespace(hosts=[], nomad=nomad, names={name: f"{name}-0" for name in before})
+    assert [text.partition(" ")[0] for text in undrained(cluster, before)] == named
