@@ -30,7 +30,7 @@
     ├── BrokenError               a wait ended early: what was waited for can no longer come
     ├── WaitTimeout               a wait ended at its deadline
     ├── CheckFailed               a check's verdict is negative
-    │   └── NothingLookedAt       no check that was required can be made from here; pytest skips the test
+    │   └── NothingLookedAt       a required check cannot be made from here; pytest skips the test
     └── HistoryError              the file with the history of runs cannot be used; names the remedy
 """
 
@@ -301,7 +301,7 @@ class CheckFailed(TestkitError):
 
 
 class NothingLookedAt(CheckFailed):
-    """None of the required checks can be made from here, which says nothing about the cluster."""
+    """A required check cannot be made from here, and no other has failed."""
 
 
 class JobError(TestkitError):

@@ -6,9 +6,11 @@ from typing import ClassVar
 
 from nomad_testkit.agents.agent import healthy_drivers
 from nomad_testkit.checks.capacity import first_few
+from nomad_testkit.checks.nodes import CLIENTS
 from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every, merged
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex
+from nomad_testkit.errors import NeedsAccess
 from nomad_testkit.jobs.demands import Client, driver_fault, ready_clients
 from nomad_testkit.wait import Ok, Pending
 
@@ -32,6 +34,8 @@ class SameDrivers(Check[tuple[Answer[Peers], ...]]):
 
     def observe(self, cluster: ClusterView) -> tuple[Answer[Peers], ...]:
         """Ask every Nomad server for its nodes (GET /v1/nodes?stale)."""
+        if not cluster.nomad_clients:
+            raise NeedsAccess("the drivers", CLIENTS)
         index = HostIndex(cluster.nomad_clients)
 
         def ask(server: Host) -> Peers:
@@ -48,6 +52,8 @@ class SameDrivers(Check[tuple[Answer[Peers], ...]]):
         if wrong := merged(observed, _differences):
             return Pending("; ".join(wrong))
         nodes = [node for answer in observed[:1] for peers in answer.value.values() for node in peers.values()]
+        if not nodes:
+            return Pending("no client is ready, so there are no drivers to compare")
         drivers = sorted({driver for node in nodes for driver in healthy_drivers(node)})
         return Ok(f"{len(nodes)} clients have the drivers of their groups: {', '.join(drivers) or 'none'}")
 

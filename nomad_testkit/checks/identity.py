@@ -28,7 +28,7 @@ class OwnNodeIds(Check[tuple[Answer[Mapping[str, str]], ...]]):
     def observe(self, cluster: ClusterView) -> tuple[Answer[Mapping[str, str]], ...]:
         """Read the ids on every host, over SSH, or else those that the servers know; one that is missing is empty."""
         if unmet(cluster, "shell"):
-            return _known_to_servers(cluster)
+            return tuple(answer for answer in _known_to_servers(cluster) if answer.value)
         homes = {
             node_ids.CONSUL: set(() if unmet(cluster, "consul") else cluster.hosts),
             node_ids.NOMAD_SERVER: set(cluster.nomad_servers),
@@ -44,7 +44,7 @@ class OwnNodeIds(Check[tuple[Answer[Mapping[str, str]], ...]]):
         # An agent in a container, or with its id in the configuration, has no file that tells.
         listed: dict[str, Mapping[str, str]] = {}
         with suppress(Unanswered):
-            listed = {answer.host.instance_id: answer.value for answer in _known_to_servers(cluster, clients=True)}
+            listed = {answer.host.instance_id: answer.value for answer in _known_to_servers(cluster)}
         return tuple(
             Answer(host, {kind: own[kind] or listed.get(host.instance_id, {}).get(kind, "") for kind in own})
             for host, own in ((answer.host, answer.value) for answer in answers)
@@ -62,13 +62,12 @@ class OwnNodeIds(Check[tuple[Answer[Mapping[str, str]], ...]]):
         return Ok(f"the agents on {len(observed)} hosts have their own node ids")
 
 
-def _known_to_servers(cluster: ClusterView, *, clients: bool = False) -> tuple[Answer[Mapping[str, str]], ...]:
+def _known_to_servers(cluster: ClusterView) -> tuple[Answer[Mapping[str, str]], ...]:
     known: dict[str, Sequence[Mapping[str, Any]]] = {}
     if cluster.consul_servers:
         known[node_ids.CONSUL] = ask_every(cluster.consul_servers[:1], lambda host: host.consul.members())[0].value
     if cluster.nomad_servers:
         known[node_ids.NOMAD_SERVER] = ask_every(cluster.nomad_servers[:1], lambda host: host.nomad.members())[0].value
-    if clients and cluster.nomad_servers:
         known[node_ids.NOMAD_CLIENT] = ask_every(cluster.nomad_servers[:1], lambda host: host.nomad.nodes())[0].value
 
     hosts = HostIndex(cluster.hosts)

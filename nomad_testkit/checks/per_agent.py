@@ -59,7 +59,7 @@ def agents_of(cluster: ClusterView) -> tuple[AgentName, ...]:
 def all_of(verdicts: Sequence[Verdict | NotLookedAt]) -> Verdict:
     """Combine the verdicts on several parts into the worst of them: Broken, then Pending, then Ok.
 
-    It is not Ok if no part was looked at.
+    It is Ok only if there are parts, and all of them are.
     """
     if not verdicts:
         return Pending("nothing was looked at")
@@ -67,7 +67,7 @@ def all_of(verdicts: Sequence[Verdict | NotLookedAt]) -> Verdict:
     if broken:
         return Broken("; ".join(map(seen_in, broken)), causes_in(broken))
     pending = [verdict for verdict in verdicts if isinstance(verdict, Pending)]
-    if not pending and any(isinstance(verdict, Ok) for verdict in verdicts):
+    if all(isinstance(verdict, Ok) for verdict in verdicts):
         return Ok("; ".join(map(seen_in, verdicts)))
     return Pending("; ".join(map(seen_in, pending or verdicts)), causes_in(pending))
 
@@ -110,11 +110,13 @@ class PerAgentCheck[ViewT](Check[tuple[ViewT, ...]]):
         verdict = super()._look(cluster)
         if not isinstance(verdict, NotLookedAt):
             return verdict
-        # The token may still have the right to ask the other agent.
+        # The other agent may still show a failure.
         asked = [partial(self.observe_one, cluster, agent) for agent in self.agents if agent in agents_of(cluster)]
-        views = [observed_or_not(cluster, ask) for ask in asked]
+        views = [observed_or_not(ask) for ask in asked]
         seen = tuple(view for view in views if not isinstance(view, NotLookedAt))
-        return all_of([self.judge(seen), verdict]) if seen else verdict
+        if seen and not isinstance(of_other := self.judge(seen), Ok):
+            return of_other
+        return verdict
 
 
 def every_server(cluster: ClusterView, agents: Sequence[AgentName]) -> list[tuple[Host, AgentName]]:

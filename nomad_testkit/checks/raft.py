@@ -12,7 +12,6 @@ from nomad_testkit.cluster.check import (
     Answer,
     ClusterView,
     HostRef,
-    Unanswered,
     Verdict,
     ask_every,
     host_refs,
@@ -38,8 +37,6 @@ class RaftView:
     """By instance id, what Raft calls a server, if that is not its private address with the default port."""
     without_vote: frozenset[str] = frozenset()
     """The addresses of the peers that have yet to get their vote."""
-    knows_votes: bool = True
-    """False if the token may not read them."""
 
     def address(self, server: HostRef) -> str:
         """Return what its peers should call a server."""
@@ -173,12 +170,7 @@ def _observe_votes(cluster: ClusterView, view: RaftView) -> RaftView:
         peers = host.api(view.agent).get("/v1/operator/raft/configuration", stale="true")["Servers"]
         return {peer["Node"]: peer["Address"] for peer in peers if not peer["Voter"]}
 
-    try:
-        answers = ask_every(servers_of(cluster, view.agent), without_vote)
-    except Unanswered as error:
-        if not error.refused:
-            raise
-        return replace(view, knows_votes=False)  # the peers themselves need no token
+    answers = ask_every(servers_of(cluster, view.agent), without_vote)
     peers = {name: address for answer in answers for name, address in answer.value.items()}
     excepted = need_no_vote(cluster, view.agent, frozenset(peers))
     return replace(view, without_vote=frozenset(peers[name] for name in peers.keys() - excepted))
@@ -196,8 +188,8 @@ class _RaftCheck(PerAgentCheck[RaftView]):
 class RaftPeers(_RaftCheck):
     """Every Consul and Nomad server has a leader, and exactly the cluster's `count` servers as Raft peers.
 
-    Each peer needs its vote, with the same exceptions as in AutopilotHealthy. With ACLs, the votes are checked only
-    if the token has ``operator:read``; otherwise the result says so.
+    Each peer needs its vote, with the same exceptions as in AutopilotHealthy. With ACLs, the token needs
+    ``operator:read``.
 
     >>> require(cluster, RaftPeers(3))  # doctest: +SKIP
     """
@@ -228,8 +220,7 @@ class RaftPeers(_RaftCheck):
             names = ", ".join(sorted(map(view.name, view.without_vote)))
             return Pending(f"{view.agent} has {self.count} peers, but {names} without a vote")
         if not wrong:
-            unchecked = "" if view.knows_votes else "; the token may not read their votes"
-            return Ok(f"{view.agent}: {self.count} peers on every server{unchecked}")
+            return Ok(f"{view.agent}: {self.count} peers on every server")
         parts = []
         for answer in wrong:
             missing = sorted(view.name(address) for address in expected - set(answer.value))

@@ -1,15 +1,14 @@
 """The agents' systemd units on the hosts: a failed unit ends a wait at once, and a flapping one does not pass."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from weakref import WeakKeyDictionary
 
-from nomad_testkit.agents.agent import AGENTS, serf_status
+from nomad_testkit.agents.agent import AGENTS
 from nomad_testkit.checks.per_agent import agents_of, hosts_of, own_hosts
 from nomad_testkit.cluster.agent_failure import AgentFailure
-from nomad_testkit.cluster.check import Answer, Check, ClusterView, HostRef, Verdict, ask_every
+from nomad_testkit.cluster.check import Answer, Check, ClusterView, Verdict, ask_every
 from nomad_testkit.cluster.host import Host, UnitState
-from nomad_testkit.cluster.matching import HostIndex, Row
 from nomad_testkit.errors import NeedsSsh
 from nomad_testkit.wait import Broken, Ok, Pending, causes_in
 
@@ -34,6 +33,8 @@ class UnitsView:
 
 
 def _observe(host: Host, units: tuple[str, ...]) -> UnitsView:
+    if not host.has_ssh:
+        raise NeedsSsh(str(host))
     states = host.unit_states(*units)
     before = dict(_restarts.get(host, {}))
     _restarts[host] = before | {state.unit: state.restarts for state in states}
@@ -43,22 +44,6 @@ def _observe(host: Host, units: tuple[str, ...]) -> UnitsView:
 
 def _crashes(state: UnitState, before: int | None) -> bool:
     return state.restarts > 0 and (state.active != "active" or _unsteady(state, before) is not None)
-
-
-def _told(host: Host, unit: str, agents: Mapping[str, Row]) -> UnitState:
-    """Return the state of an agent that only the servers can tell: one that they hear from runs."""
-    state = serf_status(agents.get(host.instance_id) or {"Status": "unknown"})
-    active = "active" if state in ("alive", "leaving", "ready", "initializing") else "inactive"
-    return UnitState(unit, active, f"{state}, according to the servers", "success", 0, 0)
-
-
-def _known(cluster: ClusterView, unit: str) -> Sequence[Row]:
-    """List the agents of a kind that the servers know. Raises NeedsSsh for any other unit."""
-    if unit == "consul":
-        return ask_every(cluster.consul_servers, lambda host: host.consul.members())[0].value
-    if unit == "nomad":
-        return ask_every(cluster.nomad_servers, lambda host: [*host.nomad.nodes(), *host.nomad.members()])[0].value
-    raise NeedsSsh(f"unit {unit}")
 
 
 def _unsteady(state: UnitState, before: int | None) -> str | None:
@@ -77,8 +62,8 @@ class UnitsActive(Check[tuple[Answer[UnitsView], ...]]):
     ``consul`` and ``nomad`` stand for the agents' units, of any name. ``nomad`` belongs on the Nomad servers and
     clients and wherever it is enabled, every other unit on all hosts. The check runs `systemctl show` over SSH, so it
     also covers agents that do not answer their API. A unit that has been active for less than STEADY_SECONDS, or that
-    was restarted since the last look, does not count: it may be flapping. Without SSH, and for a connected cluster's
-    hosts without Nomad, the servers are asked which agents they hear from.
+    was restarted since the last look, does not count: it may be flapping. It cannot be made without SSH. Of a
+    connected cluster, only the hosts with Nomad count; NoFailedMembers covers its other Consul servers.
 
     >>> require(cluster, UnitsActive(("consul",)))  # doctest: +SKIP
     """
@@ -94,22 +79,13 @@ class UnitsActive(Check[tuple[Answer[UnitsView], ...]]):
         homes: Mapping[str, set[Host]]
         homes = {agent: set(hosts_of(cluster, agent) if agent in agents_of(cluster) else ()) for agent in AGENTS}
         own = dict.fromkeys(own_hosts(cluster))
-        units = {host: tuple(unit for unit in self.units if host in homes.get(unit, own)) for host in cluster.hosts}
-        # An agent that is enabled on a host has to run there, whatever the host's role.
+        units: dict[Host, tuple[str, ...]] = {}
         for host in own:
+            # An agent that is enabled on a host has to run there, whatever the host's role.
             enabled = [name for name, agent in getattr(host, "known_agents", {}).items() if agent.enabled]
-            units[host] = tuple(unit for unit in self.units if unit in units[host] or unit in enabled)
-        units = {host: wanted for host, wanted in units.items() if wanted}
-        asked = [host for host in own if host in units and host.has_ssh]
-        told = {host: units[host] for host in units.keys() - set(asked)}
-        hosts, unasked = HostIndex(cluster.hosts), {unit for wanted in told.values() for unit in wanted}
-        known = {unit: hosts.current(_known(cluster, unit)) for unit in self.units if unit in unasked}
-        answers = ask_every(asked, lambda host: _observe(host, units[host])) if asked or not told else ()
-        return answers + tuple(
-            Answer(HostRef.of(host), UnitsView(tuple(_told(host, unit, known[unit]) for unit in wanted), ()))
-            for host, wanted in units.items()
-            if host in told
-        )
+            if wanted := tuple(unit for unit in self.units if host in homes.get(unit, own) or unit in enabled):
+                units[host] = wanted
+        return ask_every(list(units), lambda host: _observe(host, units[host]))
 
     def judge(self, observed: tuple[Answer[UnitsView], ...]) -> Verdict:
         failed, waiting, restarted = list[Broken](), list[Pending](), []

@@ -4,6 +4,7 @@ import gc
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import click
@@ -68,8 +69,9 @@ def check(
     process are undone and listed. Checks that cannot run from this machine, for example without SSH, are skipped and
     listed at the end.
 
-    The exit code is 1 if a check fails, if all checks are skipped, or if a fault cannot be undone. With --against, the
-    checks in FILE are rerun, and only those that passed there count as failures.
+    The exit code is 1 if a check fails or the token may not make it, if a named CHECK is skipped, if all checks are
+    skipped, or if a fault cannot be undone. With --against, the checks in FILE are rerun, and only those that passed
+    there count as failures.
     """
     every = _every_name()
     if unknown := [word for word in checks if word not in every]:
@@ -83,7 +85,8 @@ def check(
     with opened_cluster(run) as cluster:
         names = _chosen(checks, cluster, earlier)
         patience = 0.0 if watch else within
-        fail_if(show(lambda: _look(run, cluster, names, patience, earlier, as_json=as_json), watch=watch))
+        look_once = partial(_look, run, cluster, names, patience, earlier, needs_all=bool(checks), as_json=as_json)
+        fail_if(show(look_once, watch=watch))
 
 
 def _read_earlier(path: Path, names: Sequence[str]) -> EarlierResults:
@@ -116,14 +119,23 @@ def _listed(names: Iterable[str]) -> str:
 
 
 def _look(
-    run: Run, cluster: Cluster, names: Sequence[str], within: float, earlier: EarlierResults | None, *, as_json: bool
+    run: Run,
+    cluster: Cluster,
+    names: Sequence[str],
+    within: float,
+    earlier: EarlierResults | None,
+    *,
+    needs_all: bool,
+    as_json: bool,
 ) -> tuple[str, bool]:
-    """Run the checks, and return the text to show and whether one failed that counts."""
+    """Run the checks, and return the text to show and whether the result is red; with `needs_all`, a skip is too."""
     faults, jobs, substituted = recover(cluster), left_jobs(cluster), stored_substitutions(run.folder)
     judged = in_order(wait_for_checks(cluster, names, within, earlier))
     counted = _counted(judged, earlier)
     failed = [result for result in counted if result.failed]
-    holds = bool(counted) and not failed and not any(fault.state == "left" for fault in faults)
+    unseen = [result for result in judged if isinstance(result.verdict, NotLookedAt)]
+    is_complete = bool(counted) and not (needs_all and unseen)
+    holds = is_complete and not failed and not any(fault.state == "left" for fault in faults)
     if as_json:
         rows = [
             described(result) | ({"before": earlier.verdicts[result.name]} if earlier is not None else {})
@@ -134,7 +146,6 @@ def _look(
         return json.dumps(numbered(facts), indent=2), not holds
     why = explained(cluster).lstrip("\n") if failed else ""
     head = with_names("\n".join([summary(judged, earlier), *map(str, faults), *jobs]), cluster.names)
-    unseen = [result for result in judged if isinstance(result.verdict, NotLookedAt)]
     texts = [
         _text(result, cluster.names, earlier)
         for result in [*failed, *(result for result in judged if result not in failed and result not in unseen)]
@@ -163,6 +174,8 @@ def summary(judged: Sequence[Judged], earlier: EarlierResults | None = None) -> 
     held = f" that held in {earlier.path.name}" if earlier else ""
     if not counted:
         return click.style(f"no check{held} could be made from here", fg="red", bold=True)
+    if not failed and (unseen := sum(isinstance(result.verdict, NotLookedAt) for result in judged)):
+        return click.style(f"{len(counted)} checks{held} hold; {unseen} not looked at", fg="yellow", bold=True)
     if not failed:
         return click.style(f"all {len(counted)} checks{held} hold", fg="green", bold=True)
     cause = f"{failed[0].name}: {brief(failed[0].seen)}"

@@ -110,7 +110,7 @@ def refers_to_another(report: pytest.TestReport) -> bool:
 
 
 def skip_if_unseen(call: pytest.CallInfo[None]) -> None:
-    """Let pytest skip a test that required only checks that cannot be made from here."""
+    """Let pytest skip a test that required a check that cannot be made from here."""
     error = call.excinfo.value if call.excinfo is not None else None
     if isinstance(error, NothingLookedAt):
         try:

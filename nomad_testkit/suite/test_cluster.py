@@ -1,6 +1,6 @@
 """The main job: a cluster forms, schedules, serves and forgets, seen from every server; the same in each topology."""
 
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, cast
 
 import pytest
@@ -31,6 +31,7 @@ from nomad_testkit.checks import (
     UnitsActive,
 )
 from nomad_testkit.checks.entry import EntryAnswers
+from nomad_testkit.errors import NothingLookedAt
 from nomad_testkit.jobs.probes import DRIVERS, MESSAGE, driver_states, has_client_before, probe_clients, probe_job
 from nomad_testkit.plugin.audit_hooks import warn_of
 from nomad_testkit.plugin.baseline_hooks import baseline_of
@@ -90,11 +91,10 @@ def test_it_forms(nomad_cluster: Cluster, sizes: AgentCounts) -> None:
         *(RaftPeers(servers[agent], (agent,)) for agent in nomad_cluster.agents),
         NotSplit(),
         Leader(),
-        BootstrapExpectAgrees(),
         AutopilotHealthy(),
         HealthyServers(),
         NoFailedMembers(),
-        *([] if nomad_cluster.has("dedicated") else [EntryAnswers()]),
+        BootstrapExpectAgrees() if nomad_cluster.has("dedicated") else EntryAnswers(),
     )
 
 
@@ -122,14 +122,15 @@ def test_hosts_are_spread_over_zones(nomad_cluster: Cluster) -> None:
 @pytest.mark.nomad_needs("nomad")
 def test_clients_are_registered_with_a_healthy_driver(nomad_cluster: Cluster) -> None:
     """Nomad calls a client ready also if it can run nothing."""
-    nomad_cluster.require(NodesReady(), AdvertisedAddresses())
+    addresses = [AdvertisedAddresses()] if nomad_cluster.has("dedicated") else []
+    nomad_cluster.require(NodesReady(), *addresses)
 
     def look() -> Ok[None] | Pending:
         idle = [node for node in nomad_cluster.nomad.nodes() if node["Status"] == "ready" and not healthy_drivers(node)]
         return Pending("; ".join(f"{node['Name']} {driver_states(node)}" for node in idle)) if idle else Ok(None)
 
     wait_until("a healthy driver on every client", look, within=60)
-    if nomad_cluster.has("dedicated"):
+    if nomad_cluster.has("dedicated") and nomad_cluster.nomad_clients:
         nomad_cluster.require(SameDrivers(), within=STARTS)
 
 
@@ -264,12 +265,10 @@ def test_agents_serve_current_certificates(nomad_cluster: Cluster) -> None:
 def test_everything_is_registered_in_the_one_consul_cluster(
     nomad_cluster: Cluster, sizes: AgentCounts, request: pytest.FixtureRequest
 ) -> None:
-    nomad_cluster.require(
-        ConsulAgents(),
-        Registered("consul", sizes.consul_servers),
-        Registered("nomad", sizes.nomad_servers),
-        Registered("nomad-client"),
-    )
+    nomad_cluster.require(ConsulAgents(), Registered("consul", sizes.consul_servers))
+    # Nomad may be configured to register nothing, or have no clients. The summary then lists the check as skipped.
+    with suppress(NothingLookedAt):
+        nomad_cluster.require(Registered("nomad", sizes.nomad_servers), Registered("nomad-client"))
     if not nomad_cluster.has("nomad"):  # otherwise the test of the jobs has tried them
         with failing_at_end(request) as results:
             results += _balancers(request, nomad_cluster, Services())

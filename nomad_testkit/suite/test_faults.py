@@ -102,7 +102,8 @@ def workload_fixture(nomad_cluster: Cluster, healthy: None, heal: float, record:
 
 
 def require_health(cluster: Cluster, within: float) -> None:
-    require_healthy(cluster, UnitsActive(), within=within)
+    units = [UnitsActive()] if cluster.has("shell") else []
+    require_healthy(cluster, *units, within=within)
 
 
 @pytest.fixture(name="require_reelected")

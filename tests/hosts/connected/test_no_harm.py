@@ -193,9 +193,9 @@ def test_commands_only_read(production: Production, user: User) -> None:
         *WITHOUT_A_CLUSTER.split(),
     }
     assert tried == set(main.commands)
-    # All checks can be made with the documented policies.
+    # No check is denied with the documented policies.
     printed = user("check --within 170")
-    assert "not looked at" not in printed
+    assert printed.count("checks not looked at") == printed.count("checks not looked at: units-active; needs SSH") == 1
     assert "nodes-ready: 1 node is ready, spare is ineligible" in printed
     for line in READING:
         assert "Permission denied" not in user(line)
@@ -226,9 +226,9 @@ def test_the_bundled_suite_writes_only_its_own_jobs(production: Production, user
     # These agents have only the loopback interface, and the audit is right to object.
     assert [one.get("name") for one in cases if one.find("failure") is not None] == ["test_rule[job-address-local]"]
     outcomes = [one.find("skipped") is None for one in cases if one.attrib["classname"].endswith("test_cluster")]
-    assert (outcomes.count(True), outcomes.count(False)) == (6, 6)
+    assert (outcomes.count(True), outcomes.count(False)) == (5, 7)
     assert Path("nomad-artifacts/report.html").exists()
-    assert "needs a cluster that nomad_testkit deployed" in printed
+    assert "UnitsActive; needs SSH" in printed
     assert production.writes() == {
         "POST /v1/jobs?namespace=dev",
         "DELETE /v1/job/nomad-testkit-probe-batch?namespace=dev",

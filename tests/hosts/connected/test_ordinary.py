@@ -72,6 +72,7 @@ def test_an_ordinary_cluster_is_green_until_it_loses_a_client(tmp_path: Path, mo
         verdicts = json.loads(check("--within", "0", "--json")[1])["checks"]
         others = {one["name"]: one for one in verdicts}
         assert f"[{DATABASE}]:8510/v1/status/peers did not answer" in others.pop("entry-answers")["seen"]
+        assert others.pop("units-active")["verdict"] == "not looked at"
         code, printed = check(*others, "--within", "160")
         assert (code, "not looked at" in printed) == (0, False), printed
         assert "service nomad-client (named blue-client) passes on 2 nodes" in printed

@@ -43,8 +43,8 @@ def _run(inside: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
 def test_the_harmless_tests_pass_and_leave_nothing(inside: Network, run: Run) -> None:
     suite = ["--pyargs", "nomad_testkit.suite", "-m", "connected", "--nomad-attach", "dev", "--nomad-report", "r.html"]
     done = inside.run(sys.executable, "-m", "pytest", *suite, check=False)
-    assert " 5 passed, 7 skipped" in done.stdout, done.stdout
-    assert "AdvertisedAddresses; needs a cluster that nomad_testkit deployed" in done.stdout
+    assert " 4 passed, 8 skipped" in done.stdout, done.stdout
+    assert "UnitsActive; needs SSH" in done.stdout
     assert "<html" in Path("r.html").read_text()
     assert json.loads(run("job", "status", "--json").stdout) == {"jobs": []}
 

@@ -44,7 +44,9 @@ def connect(options: str = "") -> None:
 
 def not_ok(*, exits: int) -> str:
     checks = json_answer("check", "--within", "0", exits=exits)["checks"]
-    return "\n".join(f"{one['name']}: {one['seen']}" for one in checks if one["verdict"] != "ok")
+    lines = [f"{one['name']}: {one['seen']}" for one in checks if one["verdict"] != "ok"]
+    lines.remove("units-active: not looked at: needs SSH")
+    return "\n".join(lines)
 
 
 def scale_out(cluster: MockCluster) -> None:
@@ -173,9 +175,9 @@ def test_clients_that_were_all_lost_before_connect_are_red(cluster: MockCluster)
 def test_what_a_token_may_not_see_is_blamed_on_it(cluster: MockCluster, hidden: set[str]) -> None:
     cluster.hidden = hidden
     connect()
-    unseen = not_ok(exits=0).splitlines()
-    assert unseen
-    assert all("not looked at: needs a token with more rights" in line for line in unseen)
+    denied = not_ok(exits=1).splitlines()
+    assert denied
+    assert all(": needs a token with more rights" in line for line in denied)
     assert json_answer("check", "consul-raft-peers", "nodes-ready", "--within", "0")["holds"]
 
 

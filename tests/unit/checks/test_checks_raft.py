@@ -10,7 +10,7 @@ from support.fakes.recorded_cluster import RAFT_CONFIGURATION, recorded, with_vo
 from nomad_testkit.checks import BootstrapExpectAgrees, Check, Leader, NotSplit, RaftPeers, raft
 from nomad_testkit.checks.per_agent import all_of
 from nomad_testkit.checks.raft import RaftView, split
-from nomad_testkit.cluster.check import Answer, HostRef
+from nomad_testkit.cluster.check import Answer, HostRef, NotLookedAt
 from nomad_testkit.wait import Broken, Ok, Pending
 
 A, B, C = (f"i-0a00000000000000{n}" for n in (1, 2, 3))
@@ -71,11 +71,10 @@ def test_each_peer_needs_its_vote_unless_it_is_a_read_replica(agent: Any) -> Non
     assert RaftPeers(3, (agent,)).verdict(cluster) == Ok(f"{agent}: 3 peers on every server")
 
 
-def test_votes_that_the_token_may_not_read_are_reported_as_unchecked() -> None:
+def test_peers_whose_votes_the_token_may_not_read_do_not_pass() -> None:
     cluster = recorded("healthy")
     cluster.answers["nomad"][RAFT_CONFIGURATION] = {"*": {"status": 403, "body": "Permission denied"}}
-    expected = Ok("nomad: 3 peers on every server; the token may not read their votes")
-    assert RaftPeers(3, ("nomad",)).verdict(cluster) == expected
+    assert RaftPeers(3, ("nomad",)).verdict(cluster) == pending("raft/configuration answered 403")
 
 
 def test_peers_that_are_missing_or_of_another_cluster_are_named() -> None:
@@ -151,6 +150,7 @@ def test_broken_outweighs_pending_and_pending_outweighs_ok() -> None:
     assert all_of([Ok("a"), Pending("b"), Broken("c")]) == Broken("c")
     assert all_of([Ok("a"), Pending("b"), Pending("d")]) == Pending("b; d")
     assert all_of([Ok("a"), Ok("b")]) == Ok("a; b")
+    assert all_of([Ok("a"), NotLookedAt("SSH")]) == Pending("a; not looked at: needs SSH")
 
 
 @pytest.mark.parametrize("check", [RaftPeers(3), NotSplit()])

@@ -1,8 +1,9 @@
-"""Checks that cannot be made from here: neither green nor red, never silently passed, and counted at the end."""
+"""Checks that cannot be made from here skip their test, and those that the token may not make fail it."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from support.cases.verdicts import Scripted, broken, pending
@@ -13,19 +14,22 @@ from nomad_testkit.agents.clients import dns
 from nomad_testkit.checks import (
     AutopilotHealthy,
     OwnNodeIds,
+    RefusesWrites,
     Registered,
     RunsVersion,
+    SameDrivers,
     ServiceGone,
     ServiceHealthy,
     ServiceResolves,
     Spread,
     UnitsActive,
 )
+from nomad_testkit.checks.per_agent import PerAgentCheck
 from nomad_testkit.cluster.check import Check, ClusterView, NotLookedAt, Verdict, ask_every, require
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import AgentApiError, CheckFailed, NeedsAccess, NeedsSsh, NothingLookedAt
 from nomad_testkit.events import CheckEvent, listen
-from nomad_testkit.wait import Broken, Deadline, Ok
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending
 
 
 @dataclass(frozen=True)
@@ -76,25 +80,41 @@ GONE = AgentApiError("nomad", "http://x", None, "refused")
 def test_a_check_that_needs_ssh_says_so() -> None:
     cluster = recorded("healthy")
     assert failing_with(NeedsSsh("i-1")).verdict(cluster) == NotLookedAt("SSH")
-    # It says nothing of the cluster, even if hosts are missing, or if one of them does not answer.
+    # It says nothing of the cluster, even if hosts are missing, or if one of them answers.
     assert failing_with(NeedsSsh("i-1"), but=1).verdict(replace(cluster, missing_hosts=["1 of 2"])) == NotLookedAt(
         "SSH"
     )
     assert failing_with(NeedsAccess("i-1", "an address")).verdict(cluster) == NotLookedAt("an address")
 
 
-def test_a_refused_token_is_a_failure_only_where_the_kit_gave_it_every_right() -> None:
-    assert failing_with(REFUSED).verdict(recorded("healthy")) == pending("answered 403: Permission denied")
-    verdict = failing_with(REFUSED).verdict(connected())
-    assert isinstance(verdict, NotLookedAt)
-    assert verdict.needs.startswith("a token with more rights (")
-    # A server that is down is a failure, whatever the others refuse.
-    errors = iter([REFUSED, GONE, REFUSED])
+def test_a_refused_token_is_a_failure_and_is_blamed_on_an_existing_cluster() -> None:
+    assert failing_with(REFUSED).verdict(recorded("healthy")) == pending("403: Permission denied", start="i-0a")
+    assert failing_with(REFUSED).verdict(connected()) == pending(start="needs a token with more rights (")
+
+
+@pytest.mark.parametrize("other", [REFUSED, NeedsSsh("i-1")], ids=["denied", "without SSH"])
+def test_a_server_that_is_down_is_a_failure_whatever_the_others_say(other: Exception) -> None:
+    errors = iter([other, GONE, other])
 
     def question(host: Host) -> None:
         raise next(errors)
 
-    assert Asking(question).verdict(connected()) == pending("did not answer: refused")
+    assert Asking(question).verdict(connected()) == pending("did not answer: refused", start="i-0a")
+
+
+def test_a_denied_write_does_not_show_that_a_minority_refuses_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = connected().with_answer("nomad", "/v1/status/leader?stale=true", "")
+    check = RefusesWrites("nomad", (cluster.servers[0],))
+    for status, verdict in ((500, Ok("nomad refuses writes on 1 servers")), (403, pending("more rights"))):
+        refusal = AgentApiError("nomad", "http://x", status, "no")
+        monkeypatch.setattr(cluster.servers[0].nomad, "put_variable", Mock(side_effect=refusal))
+        assert check.verdict(cluster) == verdict
+
+
+def test_no_drivers_are_not_the_same_drivers() -> None:
+    cluster = recorded("healthy").with_answer("nomad", "/v1/nodes?stale=true", [])
+    assert SameDrivers().verdict(cluster) == pending("no client is ready")
+    assert SameDrivers().verdict(replace(cluster, clients=[])) == NotLookedAt("a cluster with Nomad clients")
 
 
 def test_a_cluster_without_consul_is_not_asked_about_it() -> None:
@@ -108,32 +128,44 @@ def test_a_cluster_without_consul_is_not_asked_about_it() -> None:
     )
 
 
-def test_one_agent_is_judged_though_the_other_refuses_the_token(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("agent", ["consul", "nomad"])
+def test_one_agent_does_not_pass_for_the_other_that_refuses_the_token(agent: str) -> None:
     cluster = connected()
-    cluster.answers["consul"]["/v1/operator/autopilot/health"] = {"*": {"status": 403, "body": "Permission denied"}}
-    verdict = AutopilotHealthy().verdict(cluster)
-    assert isinstance(verdict, Ok)
-    assert verdict.value.startswith("nomad autopilot is healthy; not looked at: needs a token with more rights (")
-    cluster.answers["nomad"]["/v1/operator/autopilot/health"] = {"*": {"status": 403, "body": "Permission denied"}}
-    assert isinstance(AutopilotHealthy().verdict(cluster), NotLookedAt)
+    cluster.answers[agent]["/v1/operator/autopilot/health"] = {"*": {"status": 403, "body": "Permission denied"}}
+    assert AutopilotHealthy().verdict(cluster) == pending(f"{agent} at http", start="needs a token with more rights")
+
+
+@pytest.mark.parametrize(
+    ("of_nomad", "verdict"), [(Ok("well"), NotLookedAt("SSH")), (Broken("split"), Broken("split"))]
+)
+def test_one_agent_can_fail_but_not_pass_for_the_other_that_cannot_be_asked(of_nomad: Verdict, verdict: object) -> None:
+    class Half(PerAgentCheck[Verdict]):
+        wanted = "both"
+
+        def observe_one(self, cluster: ClusterView, agent: str) -> Verdict:
+            if agent == "consul":
+                raise NeedsSsh("i-1")
+            return of_nomad
+
+        def judge_one(self, view: Verdict) -> Verdict:
+            return view
+
+    assert Half().verdict(connected()) == verdict
 
 
 def test_what_the_servers_tell_needs_no_ssh(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Host, "has_ssh", False)
     cluster = connected()
     cluster.with_answer("nomad", "/v1/nodes", cluster.answers["nomad"]["/v1/nodes?stale=true"]["*"]["body"])
-    assert isinstance(UnitsActive().verdict(cluster), Ok)
     assert isinstance(OwnNodeIds().verdict(cluster), Ok)
-    assert UnitsActive(("docker",)).verdict(cluster) == NotLookedAt("SSH")
+    assert UnitsActive().verdict(cluster) == NotLookedAt("SSH")
 
     members = cluster.answers["consul"]["/v1/agent/members"]
     bodies = [answer["body"] for answer in members.values()]
     for body in bodies:
-        body[0]["Status"], body[1]["Tags"]["id"] = 4, body[2]["Tags"]["id"]
+        body[1]["Tags"]["id"] = body[2]["Tags"]["id"]
     running = recorded("web-running")
     assert isinstance(Spread(running.job, clients=2).verdict(running), Ok)
-    lost = f"{bodies[0][0]['Name']} ({bodies[0][0]['Addr']}): consul is inactive (failed, according to the servers)"
-    assert UnitsActive().verdict(cluster) == pending(lost)
     assert OwnNodeIds().verdict(cluster) == broken("have the same Consul node id")
 
 
@@ -161,19 +193,23 @@ def test_services_are_asked_of_those_who_answer(monkeypatch: pytest.MonkeyPatch)
     assert ServiceGone("web").verdict(cluster) == pending("DNS at dns://")
 
 
-def test_require_passes_without_them_but_not_with_nothing_else() -> None:
+def test_require_passes_only_if_all_checks_are_made() -> None:
     heard: list[Any] = []
     stop = listen(heard.append)
     unseen, holds = failing_with(NeedsSsh("i-1")), Scripted("a", [Ok("x")])
-    require(recorded("healthy"), unseen, holds)
+    with pytest.raises(NothingLookedAt, match=r"^Asking\(.*\): not looked at: needs SSH$"):
+        require(recorded("healthy"), unseen, holds)
     stop()
     events = [(one.name, one.looked_at, one.held) for one in heard if isinstance(one, CheckEvent)]
     assert events == [("Asking", False, False), ("Scripted", True, True)]
-    with pytest.raises(NothingLookedAt, match=r"Asking\(.*\): not looked at: needs SSH"):
-        require(recorded("healthy"), unseen)
     with pytest.raises(CheckFailed) as failure:
         require(recorded("healthy"), unseen, Scripted("b", [Broken("gone")]), within=Deadline(0.0, lambda: 0.0))
     assert str(failure.value).startswith("Scripted('b'): gone")
+
+
+def test_a_check_that_can_be_made_by_the_last_round_counts() -> None:
+    late: Any = [NotLookedAt("a client with the driver docker"), Ok("x")]
+    require(recorded("healthy"), Scripted("a", late), Scripted("b", [Pending("starting"), Ok("x")]))
 
 
 @pytest.mark.ci
@@ -212,7 +248,7 @@ def test_pytest_skips_the_test_and_counts_the_checks(
         """
     )
     result = run(pytester, "-rs")
-    result.assert_outcomes(passed=1, skipped=1)
+    result.assert_outcomes(skipped=2)
     result.stdout.fnmatch_lines(
         [
             "SKIPPED [[]1] *test_pytest_skips*.py:22: Disk(): not looked at: needs SSH",

@@ -172,7 +172,7 @@ def test_an_id_without_a_file_is_taken_from_the_servers(fake: Any) -> None:
     both.nomad.configure_mock(members=lambda: "server", nodes=lambda: "client")
     fake(identity, HostIndex=lambda _: stub(current=lambda kind: {both.instance_id: kind}))
     fake(identity, Listed=stub(of=lambda kind: stub(id=kind)))
-    (answer,) = identity._known_to_servers(cluster_of([both], [], consul_servers=[]), clients=True)
+    (answer,) = identity._known_to_servers(cluster_of([both], [], consul_servers=[]))
     assert list(answer.value.values()) == ["server", "client"]
 
 

@@ -83,15 +83,16 @@ def test_scripts_read_both_verdicts_and_the_format(before: Path, says: Says) -> 
     assert (verdicts["leader"], verdicts["autopilot-healthy"]) == (("ok", "pending"), ("pending", "ok"))
 
 
-def test_what_cannot_be_looked_at_counts_neither_way_and_is_named_last(before: Path, says: Says) -> None:
+def test_what_cannot_be_looked_at_is_listed_last_and_fails_only_if_asked_for(before: Path, says: Says) -> None:
     says(units_active=NotLookedAt("SSH"), own_node_ids=NotLookedAt("SSH"))
     result = call("check")
     first, *_, last = result.stdout.splitlines()
-    assert (result.exit_code, first) == (0, "all 15 checks hold")
+    assert (result.exit_code, first) == (0, "15 checks hold; 2 not looked at")
     assert last == "2 of 17 checks not looked at: units-active, own-node-ids; needs SSH"
     assert call("check", "--against", str(before)).exit_code == 0
     alone = call("check", "units-active")
     assert (alone.exit_code, alone.stdout.splitlines()[0]) == (1, "no check could be made from here")
+    assert call("check", "leader", "units-active").exit_code == 1
     before.write_text(call("check", "--json").stdout)
     says(units_active=Pending("it crashes"))
     assert "it crashes; it was not looked at in before.json\n" in call("check", "--against", str(before)).stdout
