@@ -3,13 +3,14 @@
 import logging
 import time
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import asdict, replace
 
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.elections import elections
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.events import ClusterEvent, StepEvent, emit, has_listeners, under_way
+from nomad_testkit.slips import with_block
 from nomad_testkit.wait import repeating
 
 logger = logging.getLogger(__name__)
@@ -17,7 +18,7 @@ logger = logging.getLogger(__name__)
 PROGRESS_SECONDS = 20.0
 
 
-@contextmanager
+@with_block
 def step(cluster: Cluster, what: str, *hosts: Host, drain: bool = False) -> Iterator[None]:
     """Record the block as a step that changes `hosts`, with the cluster's hosts before and after it.
 
@@ -52,9 +53,11 @@ def _progress(what: str) -> AbstractContextManager[None]:
     return repeating(report, PROGRESS_SECONDS, "report progress")
 
 
-def draining(cluster: Cluster, *hosts: Host) -> AbstractContextManager[None]:
+@with_block
+def draining(cluster: Cluster, *hosts: Host) -> Iterator[None]:
     """Record the block as the drain of some clients."""
-    return step(cluster, f"drain {', '.join(map(str, hosts))}", *hosts, drain=True)
+    with step(cluster, f"drain {', '.join(map(str, hosts))}", *hosts, drain=True):
+        yield
 
 
 def note_hosts(cluster: Cluster, *, leaders: bool = False) -> None:

@@ -1,12 +1,12 @@
-"""Tell a cluster's jobs where a test begins and ends, and warn of a job or a fault that a test never entered."""
+"""Tell a cluster's jobs where a test begins and ends, and fail a test that never entered a job or a fault."""
 
-import warnings
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from nomad_testkit.errors import UsageError
 from nomad_testkit.plugin.evidence_hooks import cluster_of, current_cluster
 from nomad_testkit.plugin.pausing import has_prompt
 from nomad_testkit.slips import Block, collected_blocks
@@ -44,14 +44,14 @@ def pytest_fixture_setup(
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
-    """Warn of what a passing test has not entered; a failing one may not have got that far."""
+    """Fail a passing test for what it has not entered; a failing one may not have got that far."""
     __tracebackhide__ = True
     with _phase(item):
         yield
-    for block in item.stash[_blocks]:
-        if not block.was_entered():
-            text = f"nomad_testkit: {block.what} had no effect, because no `with` block has entered it"
-            warnings.warn_explicit(text, UserWarning, block.file, block.line)
+    if forgotten := [block for block in item.stash[_blocks] if not block.was_entered()]:
+        lines = [f"{block.what} had no effect, because no `with` block has entered it" for block in forgotten]
+        lines += dict.fromkeys(f"write `with` at {block.file}:{block.line}" for block in forgotten)
+        raise UsageError("\n".join(lines))
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,4 +1,4 @@
-"""The warning for what a test has not entered; tests/hosts/colocated/test_at_a_desk.py has the jobs of failed tests."""
+"""What a test has not entered fails it; tests/hosts/colocated/test_at_a_desk.py has the jobs of failed tests."""
 
 import pytest
 
@@ -7,6 +7,8 @@ pytestmark = pytest.mark.ci
 TESTS = """
 from unittest.mock import Mock
 import pytest
+from nomad_testkit import deployed
+from nomad_testkit.cluster.steps import draining
 from nomad_testkit.faults import Fault, Faults
 from nomad_testkit.jobs.probes import probe_job
 from nomad_testkit.operations import drained
@@ -24,6 +26,12 @@ def test_job(job):
 def test_drain():
     drained(None, None)
 
+def test_step():
+    draining(None)
+
+def test_deployment():
+    deployed(None, None, target=None, progress=print)
+
 def test_fault():
     fault()
 
@@ -37,15 +45,17 @@ def test_fails_before():
 """
 
 
-def test_what_a_passing_test_never_entered_gets_a_warning(pytester: pytest.Pytester) -> None:
+def test_what_a_passing_test_never_entered_fails_it(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(test_it=TESTS)
-    result = pytester.runpytest("-W", "always")
-    result.assert_outcomes(passed=4, failed=1, warnings=3)
+    result = pytester.runpytest("-W", "ignore")
+    result.assert_outcomes(passed=1, failed=6)
     result.stdout.fnmatch_lines(
         [
-            "*test_it.py:12: UserWarning: nomad_testkit: probe_job(...) had no effect, because no `with` block*",
+            "probe_job(...) had no effect, because no `with` block has entered it",
+            "*write `with` at *test_it.py:14",
             "*drained(...) had no effect*",
+            "draining(...) had no effect*",
             "*the fault `kill nomad` had no effect*",
         ]
     )
-    pytester.runpytest("-W", "error").assert_outcomes(passed=1, failed=4)
+    assert "had no effect" not in result.stdout.str().partition("_ test_fails_before _")[2].partition("===")[0]
