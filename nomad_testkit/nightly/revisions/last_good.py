@@ -8,8 +8,7 @@ from typing import Literal
 from nomad_testkit.amis.keep import NightlyAmi, last_good
 from nomad_testkit.baseline.record_files import read_file, read_record
 from nomad_testkit.errors import TestkitError, headline
-from nomad_testkit.files.git import git, repository_of
-from nomad_testkit.files.git.command import answer
+from nomad_testkit.files.git import git
 from nomad_testkit.nightly.night import ExampleRun, Night
 from nomad_testkit.nightly.revisions.configurations import Configurations, parts_of
 from nomad_testkit.nightly.revisions.revision import Baseline, Revision, subject_of
@@ -56,9 +55,7 @@ def last_good_night(night: Night, example: ExampleRun, store: Store) -> Revision
             try:
                 folder, notes = _from_git(example, commit, passed, configurations, night.scratch())
             except TestkitError as error:
-                notes, gaps = _without(
-                    commit, error, plan.example.folder, is_expected=any(ami.commit for ami in passed)
-                )
+                notes, gaps = _without(commit, error, is_expected=any(ami.commit for ami in passed))
     origin: Literal["given", "last good"] = "given" if is_given else "last good"
     start = Revision(amis, folder, origin, commit, subject, baseline=_baseline(file, tagged), gaps=gaps, notes=notes)
     return start if is_given else without_withheld_amis(start)
@@ -105,7 +102,7 @@ def _from_git(
     return configurations.from_git(commit, inputs, plan.example.folder, copy, scratch)
 
 
-def _without(commit: str, error: TestkitError, today: Path, *, is_expected: bool) -> tuple[list[str], list[Result]]:
+def _without(commit: str, error: TestkitError, *, is_expected: bool) -> tuple[list[str], list[Result]]:
     """Return the note or the failure for a configuration that is missing."""
     why = redact(headline(error).rpartition("fatal: ")[2])
     cause = f"the upgrade is not tested, since the last good configuration is neither stored here nor in git: {why}"
@@ -115,16 +112,7 @@ def _without(commit: str, error: TestkitError, today: Path, *, is_expected: bool
     value = f"the commit {commit} is missing"
     if commit.endswith((_NO_COMMIT, _DIRTY)):
         remedy, value = "Run nights on a commit, or keep the state directory.", "it is in no commit"
-    if _has_no_history(today):  # the workflows of release 0.6 clone so, and they have to stay green
-        unjudged = "Its plan was not judged, and the old AMIs were deployed with today's configuration."
-        return [f"{cause.rstrip('.')}. {unjudged} {remedy}"], []
     return [], [Result(STEP, "the earlier configuration", FAILED, cause, remedy, (value,))]
-
-
-def _has_no_history(directory: Path) -> bool:
-    """Return whether a directory is in a shallow clone, or in one that git cannot read here."""
-    top = repository_of(directory.resolve())
-    return top is not None and answer(top, "rev-parse", "--is-shallow-repository") != "false"
 
 
 def commit_of(directory: Path, inputs: Inputs) -> str:

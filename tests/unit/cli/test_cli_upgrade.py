@@ -97,7 +97,7 @@ def test_a_lost_configuration_is_red_until_that_is_accepted(nights: Nights, is_c
 
 
 @pytest.mark.parametrize("can_fetch", [True, False])
-def test_a_shallow_clone_without_state_stays_green(nights: Nights, can_fetch: bool) -> None:
+def test_a_shallow_clone_without_state_is_red_unless_it_can_fetch(nights: Nights, can_fetch: bool) -> None:
     nights.night(True, *NAMED)
     BOOT.write_text("second")
     commit()
@@ -108,9 +108,9 @@ def test_a_shallow_clone_without_state_stays_green(nights: Nights, can_fetch: bo
     if not can_fetch:  # as without credentials
         shutil.rmtree("origin.git")
     before = {file: file.read_bytes() for file in Path(".git").rglob("*") if file.is_file()}
-    notes = str(nights.night(True, *NAMED)["notes"])
+    failures = str((nights.night(True, *NAMED) if can_fetch else nights.lost(*NAMED))["failures"])
     assert nights.old_user_data == (["first"] if can_fetch else [])
-    assert ["the upgrade is not tested" in notes, "fetch-depth: 0" in notes] == [not can_fetch] * 2
+    assert ["the upgrade is not tested" in failures, "fetch-depth: 0" in failures] == [not can_fetch] * 2
     assert {file: file.read_bytes() for file in Path(".git").rglob("*") if file.is_file()} == before
 
 
