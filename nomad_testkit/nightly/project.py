@@ -23,6 +23,14 @@ lazy from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_s
 lazy from nomad_testkit.plugin.usage_hooks import mistyped_suites
 
 SUITE = "nomad_testkit.suite"
+_MEANT = {
+    "*.tf": "--infrastructure",
+    "*.tofu": "--infrastructure",
+    "example.toml": "--infrastructure",
+    "*.pkr.*": "--template",
+    "*.nomad*": "--jobs",
+}
+"""The option for a directory with such files."""
 
 
 @dataclass(frozen=True)
@@ -55,11 +63,15 @@ class Project:
         """Whether the project builds its own AMIs."""
         return any(recipe.template for recipe in self.recipes.values())
 
-    @property
-    def is_unconfigured(self) -> bool:
-        """Whether nothing names a template, an AMI or an example, so that the bundled ones are tested."""
-        names_amis = self.has_template or self.settings.ami or self.settings.amis
-        return not (names_amis or self.settings.example or self.overrides_example)
+    def require_subject(self) -> None:
+        """Raise UsageError if no setting names anything to test: the bundled cluster would pass in its place."""
+        settings = self.settings
+        names_amis = self.has_template or settings.ami or settings.amis
+        if not (names_amis or settings.example or self.overrides_example or settings.jobs or settings.tests):
+            raise UsageError(
+                f"no setting in {Path.cwd()} names anything to test; change to your project's directory, "
+                "run `nomad-testkit init` there, or pass --infrastructure, --template or --jobs"
+            )
 
 
 def read_project(request: Request) -> Project:
@@ -68,6 +80,7 @@ def read_project(request: Request) -> Project:
     config = _configuration(request)
     # The lazy imports of the plugin come after pytest has loaded it.
     settings = load_settings(config)
+    _refuse_directories(config)
     # Wrong ones are refused before the build.
     waivers_of(config)
     if settings.baseline and settings.baseline.exists():
@@ -97,7 +110,7 @@ def read_project(request: Request) -> Project:
         conftests=[Path(conftest.__file__) for conftest in conftests],
         plugins=_own_plugins(config),
         allows_workers=_allows_workers(config, settings),
-        mistakes=[*ini_mistakes(config), *mistyped_suites(request.suites, config), *_misplaced_paths(request)],
+        mistakes=[*ini_mistakes(config), *mistyped_suites(request.suites, config)],
     )
 
 
@@ -117,21 +130,21 @@ def _own_plugins(config: Any) -> list[Path]:
     return sorted(files)
 
 
-def _misplaced_paths(request: Request) -> list[str]:
-    """Report `nightly DIRECTORY`, as one would call `up`: pytest would look for tests in that directory."""
-    if not request.pytest_options:
-        return []
-    first = request.pytest_options[0]
-    if not os.path.isdir(first):  # noqa: PTH112 - never raises
-        return []
-    for pattern, option in (
-        ("*.tf", "--infrastructure"),
-        ("example.toml", "--infrastructure"),
-        ("*.pkr.*", "--template"),
-    ):
-        if any(Path(first).glob(pattern)):
-            return [f"{first} is only searched for tests; did you mean {option} {first}?"]
-    return []
+def _refuse_directories(config: Any) -> None:
+    """Refuse `nightly DIRECTORY`, as one would call `up`: pytest would only look for tests in that directory."""
+    for name in config.args:
+        if name == SUITE or not os.path.isdir(name):  # noqa: PTH112 - never raises
+            continue
+        folder = Path(name)
+        meant = next((option for pattern, option in _MEANT.items() if any(folder.glob(pattern))), "")
+        if meant:
+            raise UsageError(f"{name} would only be searched for tests; did you mean {meant} {name}?")
+        if not any(folder.rglob("*.py")) or (_has_settings(folder) and not folder.samefile(config.rootpath)):
+            raise UsageError(f"{name} would only be searched for tests; to test the project there, `cd {name}` first")
+
+
+def _has_settings(folder: Path) -> bool:
+    return any((folder / name).exists() for name in ("pytest.ini", "nomad-testkit.ini"))
 
 
 def _configuration(request: Request) -> Any:

@@ -2,7 +2,6 @@
 
 from contextlib import nullcontext
 from dataclasses import replace
-from pathlib import Path
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.events import Progress
@@ -31,11 +30,6 @@ from nomad_testkit.provision.terraform.shared_providers import providers_shared
 from nomad_testkit.results.acceptances import EVERY_LOSS_WARNING
 from nomad_testkit.results.result import PASSED, TEST, Result
 from nomad_testkit.substitutions import stand_ins_excused
-
-_UNCONFIGURED = (
-    "warning: testing the bundled template and example, since no setting in {} names your own; "
-    "run `nomad-testkit init` in your repository"
-)
 
 
 def run_night(request: Request, progress: Progress, screen: Screen | None = None) -> Night:
@@ -97,8 +91,8 @@ def _preflight(night: Night, mode: Mode, screen: Screen) -> None:
     with first.step("preflight"):
         project = mode.begin()
         require_first_example(project)
-        if project.is_unconfigured:
-            screen.say(_UNCONFIGURED.format(Path.cwd()))
+        if first.request.as_base is None:  # a branch may add the first settings that name anything
+            project.require_subject()
         if project.settings.accept_losses:
             night.warnings.append(EVERY_LOSS_WARNING)
         screen.step("preflight", "checking the settings and the configuration")

@@ -18,6 +18,7 @@ from nomad_testkit.baseline.record import Group, Record
 from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly import differences, preflight
+from nomad_testkit.nightly.project import Project
 from nomad_testkit.nightly.session import launcher, suites
 from nomad_testkit.plugin.night_request import SessionRequest
 from nomad_testkit.provision.terraform.example import TerraformExample
@@ -144,6 +145,8 @@ def made_nights(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Nig
         monkeypatch.setattr(nightly_amis, "open_target", lambda *_, **__: nullcontext(SimpleNamespace(client=client)))
         monkeypatch.setattr(Recipe, "built", made.built)
         monkeypatch.setattr(Recipe, "validate", lambda *_, **__: None)
+        # The builds and sessions are made up, so most tests need no settings.
+        monkeypatch.setattr(Project, "require_subject", lambda _: None)
         monkeypatch.setattr(suites, "run_session", made.run_session)
         # Unit tests have no Terraform, and download none.
         monkeypatch.setattr(preflight, "validate_example", lambda *_: {})

@@ -1,5 +1,6 @@
 """What a night reads from its options, in place of the ini file."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.cli import main
 from nomad_testkit.cli.options import option_of
+from nomad_testkit.errors import UsageError
 from nomad_testkit.nightly.preflight import preflight
 from nomad_testkit.nightly.project import Project, read_project
 from nomad_testkit.nightly.request import Request
@@ -66,10 +68,25 @@ def test_builds_replace_the_template(root: Path) -> None:
     [
         ("[tool:pytest]\nnomad_clients = 1", "", "expected nomad_clients in [pytest], not in [tool:pytest]"),
         ("[pytest]", "--suite collocated", "there is no suite collocated; did you mean colocated?"),
-        ("[pytest]", ".", "did you mean --infrastructure .?"),
     ],
 )
 def test_what_is_said_in_vain_is_reported_before_the_build(ini: str, line: str, said: str, root: Path) -> None:
     lines: list[str] = []
     preflight(project_of(root, ini, line), ["ami"], lines.append)
     assert [said in line for line in lines] == [True]
+
+
+@pytest.mark.parametrize(
+    ("file", "said"),
+    [
+        ("main.tf", "did you mean --infrastructure other?"),
+        ("a.pkr.hcl", "did you mean --template other?"),
+        ("web.nomad.hcl", "did you mean --jobs other?"),
+        ("terraform/main.tf", "`cd other` first"),
+    ],
+)
+def test_a_directory_as_an_argument_is_refused(file: str, said: str, root: Path) -> None:
+    (path := root / "below/other" / file).parent.mkdir(parents=True)
+    path.touch()
+    with pytest.raises(UsageError, match=re.escape(said)):
+        project_of(root, "[pytest]", "-- -x other")
