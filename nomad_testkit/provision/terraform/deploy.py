@@ -60,9 +60,9 @@ from nomad_testkit.provision.terraform.process import Runner
 from nomad_testkit.provision.terraform.secrets import FOLDER
 from nomad_testkit.provision.terraform.stand_in import (
     choose_stand_in,
+    refuse_unused_image,
     report_recorded,
     report_stand_in,
-    report_unused_image,
     stand_in_variables,
 )
 from nomad_testkit.provision.terraform.state import Applied, State
@@ -135,12 +135,12 @@ def apply_terraform(
             raise
         state = workspace.state(runner)
     report_recorded(state, target, context.progress)
-    report_unused_image(state, context)
     outputs = state.public_outputs
     refuse_region(example, outputs, target)
     own = own_part(state, run)
     groups = find_groups(example, own)
     refuse_older(groups, own, target, started, before)
+    refuse_unused_image(state, context)
     others = _others(groups, context)
     hosts = adopt(groups, run_id=run.run_id, target=target, tags=tags, deadline=deadline)
     await_tags(groups, run_id=run.run_id, target=target, deadline=deadline)
@@ -503,8 +503,6 @@ def write_image(workspace: Workspace, values: Values, image: str | None) -> list
 def _override_images(workspace: Workspace, values: Values, context: Context) -> None:
     for place in write_image(workspace, values, values.chosen_image):
         context.progress(f"the image under test, {values.chosen_image}, goes into {place}")
-    if values.chosen_image and not (values.image_uses or values.image_variables):
-        context.progress(f"warning: found no instance or launch template that could take {values.chosen_image}")
 
 
 def terminate_strays(workspace: Workspace, runner: Runner, target: Target, run_id: str) -> list[str]:

@@ -78,16 +78,20 @@ def report_stand_in(workspace: Workspace, target: Target, run_id: str, progress:
         substitutions.state(line, progress)
 
 
-def report_unused_image(state: State, context: Context) -> None:
-    """Report an image under test that no resource uses, as when a lookup finds the imported image it was built from."""
-    ami, target = context.settings.ami, context.target
-    for one in context.settings.amis.values():
-        if not any(one in str(resource.values) for resource in state.resources):
-            substitutions.state(substitutions.unused_image(one), context.progress)
-    if not ami or any(ami in str(resource.values) for resource in state.resources):
-        return
-    if all(image["ImageId"] != ami for image in (target.own_image and _replaced(target, context.run.run_id)) or ()):
-        substitutions.state(substitutions.unused_image(ami), context.progress)
+def refuse_unused_image(state: State, context: Context) -> None:
+    """Raise DeployError if no resource uses an AMI under test, as when a lookup finds the image it was built from."""
+    settings, target = context.settings, context.target
+    if settings.from_example and str(settings.from_example) == settings.example:
+        return  # a rollout starts from this configuration, which may be older than one of its roles
+    used = [str(resource.values) for resource in state.resources]
+    if settings.ami and target.own_image:
+        used += [image["ImageId"] for image in _replaced(target, context.run.run_id) or ()]
+    given = filter(None, dict.fromkeys((settings.ami, *settings.amis.values())))
+    if unused := [ami for ami in given if not any(ami in text for text in used)]:
+        raise DeployError(
+            f"no host of the cluster has {' or '.join(unused)}, since the configuration chose other AMIs; "
+            "give the hosts their AMI from a variable"
+        )
 
 
 def _replaced(target: Target, run_id: str) -> list[dict[str, str]] | None:
