@@ -80,11 +80,6 @@ def stand_ins_excused() -> Iterator[None]:
         raise
 
 
-def unused_image(ami: str) -> str:
-    """Return the line for an image under test that a deployment did not use."""
-    return f"the image under test, {ami}, is not tested: the configuration chose other AMIs for all its resources"
-
-
 def closing_lines(lines: Sequence[str]) -> list[str]:
     """Return the end of a verdict; empty if nothing was substituted.
 

@@ -94,13 +94,15 @@ jobs:
             sudo tar --extract --zstd --numeric-owner --xattrs --xattrs-include='*' -f nomad-testkit.tar.zst -C "$KEPT"
             rm nomad-testkit.tar.zst
           fi
-      # After a green night, a missing last good AMI means that the cache was lost, and the verdict warns of it.
+      # After a green night, a missing last good one means that the cache was lost. The night is then red until you
+      # accept that. The acceptance needs the red night's cache, which a push does not save.
       - name: Look for an earlier green night
-        continue-on-error: true
+        if: github.event_name != 'push'
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          found=$(gh run list --workflow nomad.yml --event schedule --status success --limit 1 --json number --jq length)
+          found=$(gh run list --workflow nomad.yml --event schedule --status success --limit 1 --json number --jq length) ||
+            found=unknown
           if [ "$found" != 0 ]; then echo NIGHTLY_EXPECT_LAST_GOOD=true >> "$GITHUB_ENV"; fi
       - name: Prepare the machine
         run: |

@@ -1,7 +1,7 @@
 # .gitlab-ci.yml: build the AMI, test it and its cluster, and rehearse the rollout from the last good AMI.
 # It all runs on the runner, without an AWS account. The settings are pytest's: nomad_infrastructure and nomad_template.
 # Create a pipeline schedule for the nights. After the first green one, give the schedule the variable
-# NIGHTLY_EXPECT_LAST_GOOD = true: the verdict then warns if the cache was lost.
+# NIGHTLY_EXPECT_LAST_GOOD = true: a night is then red if the cache was lost, until you accept that.
 nomad-embedded:
   # It must be one of your pipeline's stages, or GitLab rejects the whole pipeline. Later stages wait for this job.
   stage: test

@@ -47,7 +47,7 @@ _OPTIONS = (
         "--expect-last-good",
         is_flag=True,
         envvar="NIGHTLY_EXPECT_LAST_GOOD",
-        help="Earlier nights have passed, so warn if none is kept. Environment: NIGHTLY_EXPECT_LAST_GOOD.",
+        help="Earlier nights have passed, so fail if none is kept. Environment: NIGHTLY_EXPECT_LAST_GOOD.",
     ),
     click.option(
         "--culprit-time",

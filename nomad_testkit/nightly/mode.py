@@ -4,6 +4,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
+from dataclasses import replace
 from functools import cached_property
 
 from nomad_testkit.amis.keep import last_good
@@ -18,6 +19,7 @@ from nomad_testkit.nightly.review.remembering import is_of_its_files, version_of
 from nomad_testkit.nightly.review.reverts import note_night
 from nomad_testkit.nightly.revisions.keep import delete_earlier, update_own_baseline
 from nomad_testkit.nightly.revisions.last_good import last_good_night
+from nomad_testkit.nightly.revisions.lost_night import is_lost, lost_night
 from nomad_testkit.nightly.revisions.migration import migrate
 from nomad_testkit.nightly.revisions.revision import Revision
 from nomad_testkit.nightly.revisions.store import Store
@@ -158,7 +160,10 @@ class NightMode(Mode):
 
     def start(self, example: ExampleRun) -> Revision:
         """Return the last good night, unless the user has named another start."""
-        return last_good_night(self.night, example, self.store)
+        start = last_good_night(self.night, example, self.store)
+        if is_lost(example, start):
+            return replace(start, gaps=[*start.gaps, lost_night(example, self.store)])
+        return start
 
     def keep(self) -> None:
         """Update the repository's baseline, and delete the earlier nights."""

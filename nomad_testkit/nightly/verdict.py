@@ -21,7 +21,6 @@ from nomad_testkit.results.result import FAILED, NOT_JUDGED, STEP, TEST, Result
 from nomad_testkit.results.values import digest
 from nomad_testkit.results.verdict import Verdict, judge
 from nomad_testkit.scenarios.boot import NO_KVM, TURNED_OFF
-from nomad_testkit.substitutions import unused_image
 
 
 def judge_example(example: ExampleRun) -> Verdict:
@@ -29,7 +28,7 @@ def judge_example(example: ExampleRun) -> Verdict:
     (_, plan), start, report = example.planned, example.start, example.report
     earlier = start.baseline.results
     results = [*results_of(report.tests), *of_problems(report), *example.results]
-    results += _of_the_session(example.candidate, report, results)
+    results += _of_the_session(report)
     jobs = JobChanges.between(start.baseline.file, example.places.baseline)
     results += _of_the_baseline(example.places, start, report, jobs, has_newcomer=_has_newcomer(results))
     deleted = jobs.deleted(start.commit, earlier, results)
@@ -79,16 +78,12 @@ def left_jobs(report: RunReport) -> list[str]:
     return sorted({job for test in report.tests for name, job in test.properties if name == JOB_LEFT})
 
 
-def _of_the_session(candidate: Revision, report: RunReport, results: Sequence[Result]) -> list[Result]:
-    """Return the failures that no test reports."""
-    causes = {}
-    if report.outcome != "passed" and not (report.problems or any(test.bad for test in report.tests)):
-        causes["pytest"] = f"pytest has failed, although none of its tests has; see {LOG}"
-    unused = [ami for ami in candidate.amis.values() if unused_image(ami) in report.substitutions]
-    if unused and not any(one.is_fatal for one in results):
-        remedy = "give the hosts their AMI from a variable"
-        causes["the AMIs in use"] = f"no host of the cluster has {' or '.join(unused)}; {remedy}"
-    return [Result(STEP, subject, FAILED, cause, is_fatal=True) for subject, cause in causes.items()]
+def _of_the_session(report: RunReport) -> list[Result]:
+    """Return the failure that no test reports."""
+    if report.outcome == "passed" or report.problems or any(test.bad for test in report.tests):
+        return []
+    cause = f"pytest has failed, although none of its tests has; see {LOG}"
+    return [Result(STEP, "pytest", FAILED, cause, is_fatal=True)]
 
 
 def _of_the_baseline(
@@ -127,8 +122,8 @@ def why_no_rollout(example: ExampleRun) -> str:
         return start.withheld
     if project.row and not start.exists:
         return "no earlier night has passed with this configuration"
-    if example.request.expect_last_good and not start.exists:
-        return f"earlier nights of {project.name!r} have passed, but what they kept is lost, as with an evicted cache"
+    if start.gaps and not start.exists:  # their failures have the reason
+        return "there is no last good night to start from"
     if not start.exists:
         return (
             f"no earlier night of {project.name!r} has passed here, or the cache that kept it is lost; "

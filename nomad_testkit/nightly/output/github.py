@@ -23,8 +23,6 @@ def tell_github(summary: Summary, progress: Progress) -> None:
     new = [entry for one in night.examples for entry in audit_warnings(one) if not entry.get("known")]
     for line in dict.fromkeys(map(github.warning, new)):
         progress(line)
-    if night.first.no_rollout and night.first.request.expect_last_good and not night.first.start.exists:
-        progress(github.warning({"rule": "no rollout", "hosts": [], "found": night.first.no_rollout}))
     _append("GITHUB_STEP_SUMMARY", markdown_of(closing, _links(summary.first.report.origin.commit)))
 
 

@@ -93,6 +93,7 @@ def delete_earlier(night: Night, store: Store) -> None:
     for example in night.examples:
         _prune(example, store, needed, is_good=night.is_releasable)
     if night.is_releasable and candidate.is_new:
+        store.lost_night.unlink(missing_ok=True)
         for folder in store.rows.glob("*"):
             if all(row.name != folder.name for row in night.rows):
                 shutil.rmtree(folder)

@@ -66,6 +66,8 @@ class Store:
         self.amis = NightlyAmis.of(settings, name, progress)
         self.versions = KnownVersions(state_path() / "versions" / self._key)
         self.red_night = state_path() / "versions" / f"{self._key}-red.json"
+        self.lost_night = state_path() / "versions" / f"{self._key}-lost"
+        """Names the loss of the last good night, until there is another."""
         self.rows = state_path() / "nights" / f"{self._key}-examples"
         """The directory in which each further example has its own."""
         self.earlier: Sequence[NightlyAmi] = ()

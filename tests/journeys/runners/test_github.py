@@ -38,7 +38,7 @@ def test_every_night_is_kept_for_the_next_and_a_push_is_not(lab: Lab) -> None:
     assert all(run.commands == ["doctor", "nightly", "sweep"] and run.artifacts for run in runs)
     nights = [run.call("nightly") for run in runs]
     assert [night["earlier"] for night in nights] == [[], ["red"], ["red", "one"], ["red", "one"]]
-    assert ["NIGHTLY_EXPECT_LAST_GOOD" in night["variables"] for night in nights] == [False, False, True, True]
+    assert ["NIGHTLY_EXPECT_LAST_GOOD" in night["variables"] for night in nights] == [False, False, False, True]
 
 
 def test_a_job_that_cannot_unpack_does_not_replace_the_cache(lab: Lab) -> None:

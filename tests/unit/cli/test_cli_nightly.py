@@ -2,9 +2,9 @@
 
 import json
 import os
+import shutil
 import subprocess
 import xml.etree.ElementTree as ET
-from collections.abc import Sequence
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
@@ -29,9 +29,7 @@ from nomad_testkit.nightly.culprit.investigation import Investigation
 from nomad_testkit.nightly.session import launcher, suites
 from nomad_testkit.results.result import FACT, id_of
 from nomad_testkit.runs.run import Run
-from nomad_testkit.runs.substituted import store_substitutions
 from nomad_testkit.runs.tags import PROMOTED_TAG
-from nomad_testkit.substitutions import unused_image
 from nomad_testkit.sweep.lost_runs import destroy_lost, find_lost
 from nomad_testkit.targets.embedded import capacity
 
@@ -86,25 +84,6 @@ def test_the_verdict_ends_with_tonights_substitutions(nights: Nights) -> None:
     assert nights.asked.substitutions == "nomad-artifacts"
     nights.substituted = []
     assert nights.night(True)["substitutions"] == []
-
-
-@pytest.mark.parametrize("options", [(), ("--ami", "ami-0123abcd")])
-def test_a_night_fails_if_its_cluster_has_other_amis(
-    options: tuple[str, ...], nights: Nights, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def run_session(given: Sequence[str], *_: object, quiet: bool, watch: object = None) -> launcher.Tested:
-        (ami,) = (one.removeprefix("--nomad-ami=") for one in given if one.startswith("--nomad-ami="))
-        store_substitutions(Path("nomad-artifacts"), [unused_image(ami)])
-        return nights.run_session(given, quiet=quiet)
-
-    good = nights.night(True)["ami"]
-    with monkeypatch.context() as patched:
-        patched.setattr(suites, "run_session", run_session)
-        result = call("nightly", "--target", "aws", *options)
-    assert (result.exit_code, "no host of the cluster has ami-" in result.stdout) == (1, True)
-    assert "no host of the cluster has ami-" in junit_failures()["verdict"]
-    assert "<title>Red" in Path("nomad-artifacts/report.html").read_text()
-    assert nights.night(True)["from_amis"].get("default") == good
 
 
 def test_a_wrong_waiver_is_refused_before_the_build(nights: Nights, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -346,14 +325,28 @@ def test_only_a_whole_green_night_hands_on_its_ami(nights: Nights) -> None:
     assert not list(Path("nomad-artifacts").glob("amis.*"))
 
 
-@pytest.mark.usefixtures("github")
-def test_the_verdict_states_a_rollout_that_a_lost_cache_has_skipped(nights: Nights) -> None:
-    result = call("nightly", "--target", "aws", "--expect-last-good")
-    lost = "what they kept is lost"
-    assert lost in result.stdout
-    assert "::warning title=no rollout::" in result.stderr
-    assert all(lost in Path(file).read_text() for file in ("summary.md", "nomad-artifacts/report.html"))
-    assert nights.night(True, "--expect-last-good")["notes"] == ["1 of 1 jobs judged"]
+@pytest.mark.parametrize("has_amis", [True, False], ids=["kept in the account", "kept in the state"])
+def test_a_lost_last_good_night_is_red_until_that_one_loss_is_accepted(nights: Nights, has_amis: bool) -> None:
+    if not has_amis:
+        save({"infra/main.tf": 'resource "aws_instance" "nomad" { ami = "ami-0123abcd" }\n'})
+        save({"pytest.ini": "[pytest]\nnomad_infrastructure = infra\n"})
+    for _ in range(2):
+        (failure,) = nights.lost("--expect-last-good")["failures"]
+        assert "what they kept is lost" in failure["cause"]
+        assert call("accept", "--all", "--reason", "The cache was evicted.").exit_code == 0
+        if has_amis:
+            shutil.rmtree("state")
+        assert nights.night(True, "--expect-last-good")["releasable"]
+        later = nights.night(True, "--expect-last-good")
+        assert {one["state"] for one in later["acceptances"]} == {"spent"}
+        shutil.rmtree("state")
+        for ami in nights.amis() - nights.others:
+            nights.ec2.deregister_image(ImageId=ami)
+
+
+@pytest.mark.parametrize("options", [("--ami", "ami-0123abcd"), ("--suite", "ami")])
+def test_nights_that_keep_no_last_good_one_expect_none(nights: Nights, options: tuple[str, ...]) -> None:
+    assert call("nightly", "--target", "aws", "--expect-last-good", *options).exit_code == 0
 
 
 def test_the_verdict_counts_the_jobs_that_are_judged(nights: Nights) -> None:
@@ -675,3 +668,17 @@ def test_a_silent_build_is_reported(nights: Nights, monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr("nomad_testkit.cli.nightly.say", lines.append)
     monkeypatch.setattr(steps, "build_candidate", silent_build)
     assert nights.night(True)["passed"]
+
+
+@pytest.mark.parametrize("ini", [None, "[pytest]\nnomad_servers = 1\n"])
+def test_a_night_without_anything_to_test_is_refused(
+    ini: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("NOMAD_TESTKIT_STATE", str(tmp_path / "state"))
+    monkeypatch.setattr(steps, "preflight", Mock(side_effect=DeployError("it was not refused")))
+    if ini:
+        Path("pytest.ini").write_text(ini)
+    result = call("nightly")
+    assert (result.exit_code, "names anything to test" in result.output) == (2, True)
+    assert "it was not refused" in call("nightly", "--infrastructure=nomad-consul-colocated-cluster").output

@@ -28,12 +28,13 @@ def test_each_jobs_sweep_waits_for_a_teardown(monkeypatch: pytest.MonkeyPatch) -
     assert (result.exit_code, f"{run.run_id} is destroyed" in result.stdout) == (0, True), result.output
 
 
+@pytest.mark.parametrize("answer", ["echo 1", "exit 1"])
 def test_a_night_after_a_green_one_reports_a_lost_cache(
-    nights: Nights, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    answer: str, nights: Nights, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (step,) = (one for one in commands(load(examples_dir() / "nightly/github-actions.yml")) if "gh run list" in one)
-    write_program(tmp_path / "bin/gh", "#!/bin/sh\necho 1\n")
+    write_program(tmp_path / "bin/gh", f"#!/bin/sh\n{answer}\n")
     environment = {"PATH": f"{tmp_path / 'bin'}:{os.defpath}", "GITHUB_ENV": str(tmp_path / "exported")}
     subprocess.run(["bash", "-ec", step], env=environment, check=True)
     monkeypatch.setenv(*(tmp_path / "exported").read_text().strip().split("="))
-    assert "what they kept is lost" in str(nights.night(True)["notes"])
+    assert "what they kept is lost" in str(nights.lost()["failures"])
