@@ -14,6 +14,7 @@ from nomad_testkit.errors import Lacking, UsageError
 from nomad_testkit.faults import Faults, check_kv, writing
 from nomad_testkit.operations import Backup, cut_power, drained, restore, scale, upgrade
 from nomad_testkit.operations import backup as backups
+from nomad_testkit.slips import collected_blocks
 from nomad_testkit.targets.connected.connection import Connection
 from nomad_testkit.targets.connected.source import ConnectedSource
 
@@ -61,7 +62,7 @@ def test_what_only_a_clouds_api_undoes_is_always_refused(disturb: Callable[[Clus
     assert [host.commands for host in hosts] == [[], []]
 
 
-@pytest.mark.filterwarnings("ignore:.*no `with` block has entered it")
+@collected_blocks()  # the fault is not entered
 def test_what_ssh_can_undo_is_made_if_it_is_allowed(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, _ = connected(allows_faults=True)
     assert Faults(cluster).kill("nomad", cluster.hosts[0]).what == "kill nomad on i-1"

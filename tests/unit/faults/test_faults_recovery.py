@@ -25,6 +25,7 @@ from nomad_testkit.faults.recovery import recover, require_recovered
 from nomad_testkit.faults.repairs import UNDO, Repairs
 from nomad_testkit.files.locks import FileLock
 from nomad_testkit.operations.hosts import _protected
+from nomad_testkit.slips import collected_blocks
 from nomad_testkit.targets import as_target
 
 ACTIVE = "ActiveState=active\nSubState=running\nResult=success\n\n1.00 1.00\n"
@@ -94,7 +95,7 @@ def test_every_fault_there_is_is_in_the_table() -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.filterwarnings("ignore:.*no `with` block has entered it")
+@collected_blocks()  # the fault is not entered
 def test_another_process_finds_what_undoes_it(
     kind: str, faults: Faults, hosts: list[RecordingHost], cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

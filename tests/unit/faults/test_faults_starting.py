@@ -13,6 +13,7 @@ from support.labs.fault_lab import cluster_of, refused
 from nomad_testkit.cluster.host import UnitState
 from nomad_testkit.faults import Faults
 from nomad_testkit.faults.repairs import Repairs
+from nomad_testkit.slips import collected_blocks
 from nomad_testkit.wait import wait_until
 
 
@@ -61,7 +62,7 @@ STARTING = {
 
 
 @pytest.mark.parametrize("name", STARTING)
-@pytest.mark.filterwarnings("ignore:.*no `with` block has entered it")
+@collected_blocks()  # the fault is not entered
 def test_an_agent_that_is_starting_is_stopped_once_it_has_a_process(name: str) -> None:
     states, answers = STARTING[name]
     host = ChangingHost(states, answers)
@@ -96,7 +97,7 @@ def test_a_disk_is_replaced_once_a_starting_agent_has_a_process() -> None:
     assert f"saw {JOINING}" in host.commands[:asked]
 
 
-@pytest.mark.filterwarnings("ignore:.*no `with` block has entered it")
+@collected_blocks()  # the fault is not entered
 def test_a_time_daemon_that_is_starting_is_stopped_too() -> None:
     states = "activating\n" + "inactive\n" * 4 + "active\n"
     answers = {"systemd-detect-virt": "none\n", "date +%s.%N": f"{time.time()}\n", "systemctl is-active": states}
