@@ -5,12 +5,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
+from nomad_testkit.checks.destinations import why_elsewhere
 from nomad_testkit.checks.own_instances import Objection, unless
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.checks.registration import ServiceInstance, unresolved
 from nomad_testkit.checks.service_check import ServiceCheck
 from nomad_testkit.checks.services import ServiceHealthy
-from nomad_testkit.cluster.calls import NO_RESPONSE, callers, connect
+from nomad_testkit.cluster.calls import NO_RESPONSE, callers, connect, is_loopback
 from nomad_testkit.cluster.check import ClusterView, HostRef, Verdict, ask_every
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
@@ -35,7 +36,7 @@ class Call:
     caller: HostRef
     instance: ServiceInstance
     error: str
-    """Empty if the connection was accepted."""
+    """Empty if the instance's host has accepted the connection."""
     missing_rule: str = ""
     """The security group or network ACL rule that explains the error."""
     objections: tuple[Objection, ...] = ()
@@ -46,7 +47,8 @@ class ServiceReachable(ServiceCheck[tuple[Call, ...]]):
     """Every instance of a service accepts a TCP connection from another host, at its registered address and port.
 
     The caller is another client, or a server if there is only one client. If a security group or network ACL drops
-    the connection, the error names it. The service may be registered in Consul or in Nomad.
+    the connection, the error names it. The address has to lead to the instance's own host or to a container on it, and
+    not to the caller or a third host. The service may be registered in Consul or in Nomad.
 
     >>> require(cluster, ServiceReachable("web"))  # doctest: +SKIP
     """
@@ -62,7 +64,7 @@ class ServiceReachable(ServiceCheck[tuple[Call, ...]]):
     def observe(self, cluster: ClusterView) -> tuple[Call, ...]:
         """Ask the servers for the instances, and connect to each from one other host."""
         view = ServiceHealthy(self.service).observe(cluster)
-        known = {(one.address, one.port): one for answer in view.answers for one in answer.value}
+        known = {(one.listed, one.address, one.port): one for answer in view.answers for one in answer.value}
         index, own = HostIndex(cluster.hosts), set(own_hosts(cluster))
         clients, servers = ([host for host in hosts if host in own] for hosts in (cluster.clients, cluster.servers))
         planned: dict[Host, list[tuple[ServiceInstance, Host | None]]] = {}
@@ -105,7 +107,17 @@ def _call(cluster: ClusterView, caller: Host, instance: ServiceInstance, home: H
         return Call(HostRef.of(caller), instance, "the service is registered without a port")
     error = connect(caller, instance.address, instance.port)
     rule = _missing_rule(cluster, caller, home, instance.port) if home and error == NO_RESPONSE else ""
-    return Call(HostRef.of(caller), instance, error, rule)
+    return Call(HostRef.of(caller), instance, error or _why_unproven(cluster, caller, instance, home), rule)
+
+
+def _why_unproven(cluster: ClusterView, caller: Host, instance: ServiceInstance, home: Host | None) -> str:
+    """Say why a connection that was accepted is no answer from the instance's host; empty if it is one."""
+    if home is not None:
+        return why_elsewhere(instance.address, caller, home, cluster.hosts, may_log_in=home in own_hosts(cluster))
+    # Consul's catalog can also have external nodes, of which only the address is known.
+    if instance.address == instance.node_address and not is_loopback(instance.address):
+        return ""
+    return "the connection is accepted, but the instance's host is unknown"
 
 
 def _missing_rule(cluster: ClusterView, caller: Host, home: Host, number: int) -> str:
