@@ -18,7 +18,8 @@ from nomad_testkit.cluster.check import (
     is_shared,
 )
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import AgentApiError, Cause, HostError, WaitTimeout
+from nomad_testkit.cluster.leaders_view import leader_named_by, leaders_view
+from nomad_testkit.errors import Cause, HostError, WaitTimeout
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, either, wait_until
 
 LEASE_SECONDS = 2.0
@@ -66,8 +67,11 @@ def observe_raft(cluster: ClusterView, agent: AgentName) -> RaftView:
     servers = servers_of(cluster, agent)
     addresses = {host.instance_id: host.rpc_address(agent) for host in servers}
 
+    def ask(host: Host) -> tuple[tuple[str, ...], str]:
+        return tuple(sorted(host.api(agent).peers())), leader_named_by(host, agent)
+
     def look() -> RaftView:
-        answers = ask_every(servers, lambda host: (tuple(sorted(host.api(agent).peers())), _leader(host, agent)))
+        answers = ask_every(servers, ask)
         peers = tuple(Answer(answer.host, answer.value[0]) for answer in answers)
         leaders = tuple(Answer(answer.host, answer.value[1]) for answer in answers)
         return RaftView(agent, host_refs(servers), peers, leaders, addresses)
@@ -92,15 +96,6 @@ def observe_raft(cluster: ClusterView, agent: AgentName) -> RaftView:
         with suppress(WaitTimeout):
             wait_until("one leader", probe, deadline=Deadline.after(LEASE_SECONDS))
     return view
-
-
-def _leader(host: Host, agent: AgentName) -> str:
-    try:
-        return host.api(agent).leader()
-    except AgentApiError as error:
-        if error.status is None:
-            raise
-        return ""  # a Consul server forwards the question to the leader, and answers with an error without one
 
 
 def split(view: RaftView) -> str | None:
@@ -155,8 +150,18 @@ def out_of_date(view: RaftView) -> Pending | None:
     """Reject the peers that a server without a leader lists: nobody tells it of changes."""
     alone = [answer.host for answer in view.leader if not answer.value]
     if alone:
-        return Pending(f"no {view.agent} leader on {_list(alone)}, so their peers may be out of date")
+        return _leader_first(view, f"no {view.agent} leader on {_list(alone)}, so their peers may be out of date")
     return None
+
+
+def _leader_first(view: RaftView, symptom: str) -> Pending:
+    """Put the leader's view before a symptom, if there is one leader, and servers that do not follow it."""
+    leading = _leading(view)
+    alone = {view.address(answer.host): answer.host for answer in view.leader if not answer.value}
+    if len(leading) != 1 or not alone:
+        return Pending(symptom)
+    peers = next(answer.value for answer in view.peers if answer.host == leading[0])
+    return Pending(f"{leaders_view(view.agent, leading[0], peers, alone)}; {symptom}")
 
 
 def _list(some: Sequence[HostRef]) -> str:
@@ -222,7 +227,7 @@ class RaftPeers(_RaftCheck):
         if not wrong:
             return Ok(f"{view.agent}: {self.count} peers on every server")
         parts = []
-        for answer in wrong:
+        for answer in sorted(wrong, key=lambda answer: answer.host not in _leading(view)):
             missing = sorted(view.name(address) for address in expected - set(answer.value))
             extra = sorted(view.name(address) for address in set(answer.value) - expected)
             text = f"{answer.host} has {len(answer.value)} {view.agent} peers"
@@ -253,7 +258,7 @@ class NotSplit(_RaftCheck):
             return Broken(parted, Cause("cluster-split", view.agent))
         outside = [answer for answer in view.peers if view.address(answer.host) not in answer.value]
         if outside:
-            return Pending(f"{view.agent}: " + "; ".join(_sees(view, answer) for answer in outside))
+            return _leader_first(view, f"{view.agent}: " + "; ".join(_sees(view, answer) for answer in outside))
         return either(out_of_date(view), Ok(f"{view.agent} is one cluster"))
 
 
@@ -273,7 +278,7 @@ class Leader(_RaftCheck):
     def judge_one(self, view: RaftView) -> Verdict:
         none = [answer.host for answer in view.leader if not answer.value]
         if none or not view.leader:
-            return Pending(f"no {view.agent} leader on {_list(none or view.servers)}")
+            return _leader_first(view, f"no {view.agent} leader on {_list(none or view.servers)}")
         leaders = {answer.value for answer in view.leader}
         if len(leaders) > 1:
             said = "; ".join(f"{answer.host} says {view.name(answer.value)}" for answer in view.leader)

@@ -1,13 +1,23 @@
 """Checks of Raft against what real servers answered: healthy, split, leaderless, one of them stopped."""
 
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import pytest
 from support.cases.verdicts import broken, everyone, first, pending
 from support.fakes.recorded_cluster import RAFT_CONFIGURATION, recorded, with_votes
 
-from nomad_testkit.checks import BootstrapExpectAgrees, Check, Leader, NotSplit, RaftPeers, raft
+from nomad_testkit.checks import (
+    AutopilotHealthy,
+    BootstrapExpectAgrees,
+    Check,
+    HealthyServers,
+    Leader,
+    NotSplit,
+    RaftPeers,
+    raft,
+)
 from nomad_testkit.checks.per_agent import all_of
 from nomad_testkit.checks.raft import RaftView, split
 from nomad_testkit.cluster.check import Answer, HostRef, NotLookedAt
@@ -75,6 +85,25 @@ def test_peers_whose_votes_the_token_may_not_read_do_not_pass() -> None:
     cluster = recorded("healthy")
     cluster.answers["nomad"][RAFT_CONFIGURATION] = {"*": {"status": 403, "body": "Permission denied"}}
     assert RaftPeers(3, ("nomad",)).verdict(cluster) == pending("raft/configuration answered 403")
+
+
+@pytest.mark.parametrize("agent", ["consul", "nomad"])
+@pytest.mark.parametrize("kind", [partial(RaftPeers, 3), NotSplit, Leader, AutopilotHealthy, HealthyServers])
+@pytest.mark.parametrize(
+    ("peers", "view"),
+    [(2, f"has 2 peers, and {ON_C} is not among them"), (3, f"has 3 peers, but is not heard by {ON_C}")],
+)
+def test_the_leaders_view_comes_before_that_of_a_server_without_a_leader(
+    agent: Any, kind: Any, peers: int, view: str
+) -> None:
+    cluster = with_votes(recorded("healthy"))
+    addresses = [host.rpc_address(agent) for host in cluster.servers]
+    stale = "?stale=true" if agent == "nomad" else ""
+    cluster.with_answer(agent, f"/v1/status/peers{stale}", addresses[:peers])
+    cluster.with_answer(agent, f"/v1/status/leader{stale}", addresses[0])
+    cluster.answers[agent][f"/v1/status/leader{stale}"][C] = {"status": 200, "body": ""}
+    cluster.answers[agent]["/v1/operator/autopilot/health"][C] = {"status": 500, "body": "No cluster leader"}
+    assert kind().verdict(cluster) == pending(start=f"the {agent} leader {ON_A} {view}; ")
 
 
 def test_peers_that_are_missing_or_of_another_cluster_are_named() -> None:

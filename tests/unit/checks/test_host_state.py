@@ -26,6 +26,7 @@ from nomad_testkit.checks.own_instances import unless
 from nomad_testkit.checks.service_jobs import ServiceJob
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.leaders_view import leader_named_by
 from nomad_testkit.cluster.log_lines import messages
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.wait import Broken, Ok, Pending
@@ -162,9 +163,9 @@ def test_a_new_server_is_asked_for_its_rpc_address(fake: Any) -> None:
 
 def test_a_silent_server_is_not_one_without_a_leader() -> None:
     server = host(**{"api.return_value.leader.side_effect": [refusal(500), refusal(None)]})
-    assert raft._leader(server, "consul") == ""
+    assert leader_named_by(server, "consul") == ""
     with pytest.raises(AgentApiError):
-        raft._leader(server, "consul")
+        leader_named_by(server, "consul")
 
 
 def test_an_id_without_a_file_is_taken_from_the_servers(fake: Any) -> None:
