@@ -80,6 +80,8 @@ class ChangeLog:
         self._lock = threading.Lock()
         self._acted_at = -math.inf
         self._acted_on: dict[str, float] = {}
+        self._exposed_at = -math.inf
+        self._lasting_exposures: set[int] = set()
         self._verbs: dict[tuple[str, str], Verb] = {}
         self._outages: list[Outage] = []
         self._faults: set[int] = set()
@@ -95,7 +97,7 @@ class ChangeLog:
     def begin_test(self) -> None:
         """Forget the actions so far, so that a test that has not acted waits for nothing."""
         with self._lock:
-            self._acted_at, self._acted_on = -math.inf, {}
+            self._acted_at, self._acted_on, self._exposed_at = -math.inf, {}, -math.inf
             for verb in self._verbs.values():
                 verb.is_of_this_test = False
 
@@ -105,6 +107,26 @@ class ChangeLog:
         """Note that a command, a request or a write has just ended. It may have changed any job."""
         if _is_acting.get():
             self._acted_at = time.monotonic()
+
+    def note_exposure(self) -> None:
+        """Note that the test has the means to act unseen from now on, such as the environment for a subprocess."""
+        self._exposed_at = time.monotonic()
+        self.note_action()
+
+    def was_exposed_since(self, moment: float) -> bool:
+        """Return whether `note_exposure` was called at that time or later."""
+        return self._exposed_at >= moment
+
+    def keep_exposed(self) -> Callable[[], None]:
+        """Let later tests act unseen too, until the returned function is called."""
+        with self._lock:
+            self._lasting_exposures.add(number := max(self._lasting_exposures, default=0) + 1)
+        return lambda: self._lasting_exposures.discard(number)
+
+    def note_unseen_actions(self) -> None:
+        """Note an action if a subprocess or a lasting fault may just have had an effect."""
+        if self._exposed_at > -math.inf or self._lasting_exposures or self._faults:
+            self.note_action()
 
     def note_action_on(self, hosts: Iterable[_Host]) -> None:
         """Note an action that affects only what runs on some hosts."""
@@ -147,10 +169,16 @@ class ChangeLog:
     # -- faults
 
     def fault(self) -> Callable[[], None]:
-        """Record a fault that lasts until the returned function is called."""
+        """Record a fault that lasts until the returned function is called. Its start and its end are actions."""
         with self._lock:
             self._faults.add(number := self._next())
-        return lambda: self._faults.discard(number)
+        self.note_action()
+
+        def end() -> None:
+            self._faults.discard(number)
+            self.note_action()
+
+        return end
 
     def note_outage(self, outage: Outage) -> None:
         """Note what a fault has cut off."""

@@ -47,7 +47,6 @@ def shift_clock(cluster: Cluster, seconds: float, hosts: Sequence[Host]) -> Faul
             host.run(f"{stop}date -u -s @$(($(date +%s) + {seconds}))", sudo=True)
 
         at_once(chosen, shift)
-        cluster.changes.note_action_on(chosen)
 
     return Fault(f"shift the clock of {listed(chosen)} by {seconds:+d} s", make)
 

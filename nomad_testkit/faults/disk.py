@@ -56,7 +56,6 @@ def fill_disk(cluster: Cluster, host: Host, folder: str, *, most: int) -> Fault:
                 sudo=True,
             )
             if not (left := _free(host, folder)):
-                cluster.changes.note_action_on([host])
                 return
         raise FaultError(f"{host}: {left} bytes are still free in {folder}")
 

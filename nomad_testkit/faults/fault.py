@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 
-from nomad_testkit.changes.log import not_acting
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, TestkitError, UsageError, did_you_mean
@@ -53,8 +52,7 @@ class Fault:
         logger.info("fault: %s", self.what)
         self._step.enter_context(under_way(StepEvent(self.run_id, self.what, time.time(), time.time(), fault=True)))
         try:
-            with not_acting():  # it notes the hosts that it affects
-                self._make(self.repairs)
+            self._make(self.repairs)
         except BaseException as error:
             with self._step:
                 raise_left(self.repairs.run(), error)

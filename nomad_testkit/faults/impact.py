@@ -1,11 +1,11 @@
-"""Tell the cluster's log which hosts a fault affects, and which agents it cuts off, so that checks go by the host."""
+"""Tell the cluster's log which agents a fault cuts off, so that checks do not believe the reports of them."""
 
 import time
 from collections.abc import Iterable, Sequence
 from functools import partial
 
 from nomad_testkit.agents.agent import AGENTS, AgentName
-from nomad_testkit.changes.outages import Outage, is_cut_off
+from nomad_testkit.changes.outages import Outage
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
@@ -19,8 +19,7 @@ def note_down(
     cluster: Cluster, hosts: Sequence[Host], repairs: Repairs, agents: tuple[AgentName, ...] = AGENTS
 ) -> None:
     """Note agents that do not run until the fault is undone."""
-    cluster.changes.note_action_on(hosts)
-    cluster.changes.note_outage(Outage(_ids(hosts), repairs.is_done, agents))
+    _note(cluster, Outage(_ids(hosts), repairs.is_done, agents))
 
 
 def note_restart(
@@ -36,36 +35,34 @@ def note_restart(
         cluster.changes.note_action_on([host])  # only now does it report what has become of its tasks
         return True
 
-    cluster.changes.note_action_on(hosts)
     for host in hosts:
-        cluster.changes.note_outage(Outage(_ids([host]), partial(is_back, host), agents))
+        _note(cluster, Outage(_ids([host]), partial(is_back, host), agents))
 
 
 def note_loss(cluster: Cluster, hosts: Sequence[Host], *, after: float = 0.0) -> None:
     """Note hosts that are gone for good `after` some seconds. The servers may list them beyond the fault's end."""
-    cluster.changes.note_outage(Outage(_ids(hosts), lambda: False, begins_at=time.monotonic() + after))
+    _note(cluster, Outage(_ids(hosts), lambda: False, begins_at=time.monotonic() + after))
 
 
 def note_partition(cluster: Cluster, side: Sequence[Host], other: Sequence[Host], repairs: Repairs) -> None:
-    """Note a partition. It affects the hosts that it cuts off from the servers; without any, those on both sides."""
-    outage = Outage(_ids(side), repairs.is_done, apart_from=_ids(other))
-    cluster.changes.note_outage(outage)
-    servers = {agent: _ids(servers_of(cluster, agent)) for agent in cluster.agents}
-    hosts = [*side, *other]
-    cut_off = [one for one in hosts if any(is_cut_off(one.instance_id, *pair, [outage]) for pair in servers.items())]
-    cluster.changes.note_action_on(cut_off or hosts)
+    """Note a partition, which cuts off the hosts that no longer reach a server with a quorum."""
+    _note(cluster, Outage(_ids(side), repairs.is_done, apart_from=_ids(other)))
 
 
 def note_blocked_port(cluster: Cluster, hosts: Sequence[Host], port: int, repairs: Repairs) -> None:
     """Note a blocked port, which cuts agents off if it is that of a server's RPC, or of Consul's gossip."""
-    cluster.changes.note_action_on(hosts)
     for agent in cluster.agents:
         servers = [host for host in hosts if host in servers_of(cluster, agent)]
         closed = [host for host in servers if host.rpc_address(agent).endswith(f":{port}")]
         if (agent, port) == ("consul", _CONSUL_GOSSIP_PORT):
-            cluster.changes.note_outage(Outage(_ids(hosts), repairs.is_done, (agent,)))
+            _note(cluster, Outage(_ids(hosts), repairs.is_done, (agent,)))
         elif closed:
-            cluster.changes.note_outage(Outage(_ids(closed), repairs.is_done, (agent,), _ids(cluster.hosts)))
+            _note(cluster, Outage(_ids(closed), repairs.is_done, (agent,), _ids(cluster.hosts)))
+
+
+def _note(cluster: Cluster, outage: Outage) -> None:
+    cluster.changes.note_action()  # a service on any host may depend on these
+    cluster.changes.note_outage(outage)
 
 
 def _ids(hosts: Iterable[Host]) -> frozenset[str]:

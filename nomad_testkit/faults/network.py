@@ -97,9 +97,7 @@ def filtered(
             host.run(f"nft -f - <<'EOF'\ntable inet {table} {{\n{chain}}}\nEOF", sudo=True)
 
         at_once(list(rules), close)
-        if note_impact is None:
-            cluster.changes.note_action_on(rules)
-        else:
+        if note_impact is not None:
             note_impact(repairs)
 
     return Fault(what, make)

@@ -2,12 +2,10 @@
 
 import logging
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
 from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any
 
-from nomad_testkit.changes.log import not_acting
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.errors import FaultError, TestkitError
@@ -166,8 +164,7 @@ class Repairs:
         while self._left:
             what, run = self._left.pop()
             try:
-                with not_acting() if self._of_fault else nullcontext():  # each step notes its own hosts
-                    run()
+                run()
             except Exception as error:  # the other steps run all the same
                 failed.insert(0, (what, run))
                 why.append(f"{what}: {describe_failure(error)}")

@@ -61,7 +61,6 @@ def delay(cluster: Cluster, seconds: float, hosts: Sequence[Host]) -> Fault:
 
         at_once(chosen, look)
         at_once(chosen, slow)
-        cluster.changes.note_action_on(chosen)
 
     return Fault(f"delay what {listed(chosen)} sends to the cluster by {seconds:g} s", make)
 

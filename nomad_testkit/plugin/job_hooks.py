@@ -1,5 +1,6 @@
 """Tell a cluster's jobs where a test begins and ends, and fail a test that never entered a job or a fault."""
 
+import time
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -32,9 +33,13 @@ def pytest_runtest_setup(item: pytest.Item) -> Generator[None]:
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest
 ) -> Generator[None, object, object]:
-    """Begin the test in a cluster that is only deployed for it."""
+    """Begin the test in a cluster that is only deployed for it, and notice a fixture that shares `environment()`."""
     __tracebackhide__ = True
+    began = time.monotonic()
     value = yield
+    cluster: Any = value if fixturedef.argname == "nomad_cluster" else current_cluster(request.config)
+    if _own_jobs(cluster) and cluster.changes.was_exposed_since(began):
+        request.addfinalizer(cluster.changes.keep_exposed())
     item = request.config.stash.get(_running, None)
     if fixturedef.argname == "nomad_cluster" and item and (own := _own_jobs(value)):
         _begin_test(value)

@@ -238,7 +238,7 @@ def test_an_action_reaches_a_service_that_is_not_the_tests(world: World) -> None
     assert world.look("foreign")[1].seconds == 2 + 12  # by its job
 
 
-def test_a_fault_concerns_only_its_hosts_and_agents(world: World) -> None:
+def test_a_step_and_an_outage_concern_only_their_hosts_and_agents(world: World) -> None:
     world.add("a")
     world.changes.note_action_on(world.clients[1:])
     world.cut_off("i-2", "consul", "nomad")
@@ -328,6 +328,38 @@ class Scripted(Check[None]):
 
     def judge(self, observed: None) -> Any:
         return self.answers.pop(0) if len(self.answers) > 1 else self.answers[0]
+
+
+def seconds_waited(world: World) -> float:
+    """Return for how long a `require` that begins much later would wait for results."""
+    world.now += 100
+    require(world.cluster, Scripted([Ok("")]))
+    objection = world.look("a")[1]
+    return 0 if objection is None else float(objection.seconds)
+
+
+def test_each_require_waits_once_the_test_has_the_environment_for_a_subprocess(world: World) -> None:
+    world.add("a")
+    assert seconds_waited(world) == 0
+    world.changes.note_exposure()
+    assert [seconds_waited(world), seconds_waited(world)] == [14, 14]
+    world.changes.begin_test()
+    assert seconds_waited(world) == 0
+    end = world.changes.keep_exposed()
+    world.changes.begin_test()
+    assert seconds_waited(world) == 14
+    end()
+    assert seconds_waited(world) == 0
+
+
+def test_each_require_waits_under_a_fault_on_any_host_and_just_after_it(world: World) -> None:
+    world.add("a")
+    end = world.changes.fault()
+    assert [seconds_waited(world), seconds_waited(world)] == [14, 14]
+    world.now += 100
+    end()
+    assert world.look("a")[1].seconds == 14
+    assert seconds_waited(world) == 0
 
 
 def test_only_the_wait_for_new_results_outlasts_the_deadline(world: World) -> None:

@@ -59,3 +59,46 @@ def test_what_a_passing_test_never_entered_fails_it(pytester: pytest.Pytester) -
         ]
     )
     assert "had no effect" not in result.stdout.str().partition("_ test_fails_before _")[2].partition("===")[0]
+
+
+ENVIRONMENTS = """
+import math
+import pytest
+from support.labs.fault_lab import cluster_of, recording_hosts
+from nomad_testkit.cluster import cluster as module
+
+@pytest.fixture(scope="session")
+def nomad_cluster():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(module, "process_environment", lambda cluster: {})
+        yield cluster_of(recording_hosts(servers=1, clients=0))
+
+def would_wait(cluster):
+    cluster.changes.note_unseen_actions()
+    return cluster.changes.acted_at() > -math.inf
+
+def test_takes_it(nomad_cluster):
+    nomad_cluster.environment()
+    assert would_wait(nomad_cluster)
+
+def test_next(nomad_cluster):
+    assert not would_wait(nomad_cluster)
+
+class TestSharing:
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def environment(nomad_cluster):
+        return nomad_cluster.environment()
+
+    @pytest.mark.parametrize("turn", [1, 2])
+    def test_shares_it(self, nomad_cluster, environment, turn):
+        assert would_wait(nomad_cluster)
+
+def test_last(nomad_cluster):
+    assert not would_wait(nomad_cluster)
+"""
+
+
+def test_an_environment_counts_for_its_test_or_as_long_as_its_fixture_lives(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(test_it=ENVIRONMENTS)
+    pytester.runpytest().assert_outcomes(passed=5)
