@@ -189,7 +189,7 @@ def _is_value(name: str, value: str, after: str, *, spaced: bool) -> bool:
     word = value.rstrip(".:!?").lower()
     if is_harmless(value) or word in PLAIN or _METAVAR.match(value):
         return False
-    if spaced and _is_prose(name, word, after):
+    if spaced and (_is_prose(name, word, after) or _is_next_field(value, after)):
         return False
     if _is_code(name, value, spaced=spaced):
         return False
@@ -205,6 +205,12 @@ def _is_prose(name: str, word: str, after: str) -> bool:
         return True
     is_password = re.search(r"(?i)pass", name) is not None
     return word.isalpha() and (not is_password or not PROSE.isdisjoint(others[0].split()))
+
+
+def _is_next_field(value: str, after: str) -> bool:
+    """Return whether a word such as ``error=`` begins a field of a log line. Base64 may end alike, before a quote."""
+    opens_a_string = re.match(r'\\*"[\w(\[/]', after) is not None
+    return value in ("error=", "err=") or (opens_a_string and re.fullmatch(r"[a-z_]{2,20}=", value) is not None)
 
 
 def _is_code(name: str, value: str, *, spaced: bool) -> bool:

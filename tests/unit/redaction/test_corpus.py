@@ -14,6 +14,10 @@ SECRETS = f"""
 token = "«b1gs33cr3t»"
 token = «5f3cd0b2»
 passwd: «1letmein»
+msg="token: «abcdefghijk=»" level="info"
+["token: «abcdefghijk=»","next"]
+token: secret_id="«5f3cd0b2»"
+Error resolving token: error="bad password=«1letmein»"
 password: «12345678»
 {{"password": "«4dmin»", "user": "ops"}}
   AWS_SECRET_ACCESS_KEY=«9wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY» PATH=/bin
@@ -96,6 +100,9 @@ use --token to authenticate, or --token-file FILE
 def login(user: str, password: str, token: str | None = None) -> None:
 token = os.environ["NOMAD_TOKEN"]
 [ERROR] agent.http: Request error: error="ACL token not found"
+[ERROR] agent.acl: Error resolving token: error="Error communicating with the ACL Datacenter: No cluster leader"
+[ERROR] client.vault: failed to renew token: error=
+[WARN] agent: cannot use token: reason="it has expired"
 [WARN] agent: Node info update blocked by ACLs: accessorID="anonymous token"
 Accessor ID  = {UUID}
 {{"ID": "{UUID}", "Name": "web.group[0]", "NodeID": "{UUID[::-1]}"}}
