@@ -3,12 +3,12 @@
 import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from nomad_testkit.errors import AgentApiError, TestkitError, headline, notes_of
 from nomad_testkit.jobs.base import BaseJob
+from nomad_testkit.jobs.task_runs import started_tasks
 from nomad_testkit.redaction import redact
 lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
@@ -17,6 +17,8 @@ logger = logging.getLogger(__name__)
 MOST_TASKS = 3
 STREAMS = ("stderr", "stdout")
 _BYTES, _LINES, _WIDTH = 1 << 15, 10, 200
+_OUT_OF_REACH = ("lost", "unknown")
+"""The client of such an allocation would not respond."""
 _ATTRIBUTE = "_nomad_testkit_task_outputs"
 _CONTROL = re.compile(r"\x1b\[[0-9;]*[A-Za-z]|[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 _COMPLAINT = re.compile(r"error|fail|fatal|panic|exception|denied|not found|no such|refused", re.IGNORECASE)
@@ -62,13 +64,16 @@ def failed_outputs(nomad: NomadClient, allocations: Iterable[Mapping[str, Any]])
     """Read the output of the tasks that failed last in some allocations, each task of a job once."""
     newest = {
         (alloc["JobID"], alloc["TaskGroup"], task): alloc
-        for alloc in sorted(allocations, key=lambda alloc: alloc["ModifyIndex"])
+        for alloc in sorted(allocations, key=_preference)
         for task, state in (alloc.get("TaskStates") or {}).items()
-        # The client of a lost allocation would not answer.
-        if alloc["ClientStatus"] not in ("lost", "unknown") and _has_failed(state)
+        if _has_failed(state)
     }
-    chosen = sorted(newest.items(), key=lambda item: -item[1]["ModifyIndex"])[:MOST_TASKS]
+    chosen = sorted(newest.items(), key=lambda item: _preference(item[1]), reverse=True)[:MOST_TASKS]
     return [output for (_, _, task), alloc in chosen if (output := read_output(nomad, alloc, task))]
+
+
+def _preference(alloc: Mapping[str, Any]) -> tuple[bool, int]:
+    return alloc["ClientStatus"] not in _OUT_OF_REACH, alloc["ModifyIndex"]
 
 
 def _has_failed(state: Mapping[str, Any]) -> bool:
@@ -77,20 +82,44 @@ def _has_failed(state: Mapping[str, Any]) -> bool:
 
 
 def read_output(nomad: NomadClient, alloc: Mapping[str, Any], task: str) -> TaskOutput | None:
-    """Read the end of a task's output; None if it has none, or if Nomad does not return it."""
-    with suppress(AgentApiError):
-        for stream in STREAMS:
-            if (output := read_stream(nomad, alloc, task, stream)).lines:
-                return output
+    """Read the end of a task's output; None if it has none. If it cannot be read, the text says so."""
+    for stream in STREAMS:
+        if alloc["ClientStatus"] in _OUT_OF_REACH:
+            return unread(alloc, task, stream, "its client does not respond")
+        try:
+            output = read_stream(nomad, alloc, task, stream)
+        except AgentApiError as error:
+            return unread(alloc, task, stream, error.message)
+        if output.lines:
+            return output
     return None
+
+
+def unread(alloc: Mapping[str, Any], task: str, stream: str, why: str) -> TaskOutput | None:
+    """Return a line that says why a task's output cannot be read; None if the task has not run, and so has none."""
+    if task not in started_tasks(alloc.get("TaskStates") or {}):
+        return None
+    text = redact(f"(its output cannot be read: {' '.join(why.split())})")
+    return TaskOutput(alloc["JobID"], alloc["ID"], task, stream, text)
 
 
 def read_stream(nomad: NomadClient, alloc: Mapping[str, Any], task: str, stream: str) -> TaskOutput:
     """Read the end of a task's stdout or stderr. Raises AgentApiError."""
     text = nomad.in_namespace(alloc["Namespace"]).logs(alloc["ID"], task, stream=stream, last=_BYTES)
     if len(text.encode()) >= _BYTES:  # the cut may have separated a secret from its name
-        text = text.partition("\n")[2]
+        first, _, rest = text.partition("\n")
+        text = rest if rest.strip() else _end_of_long_line(first)
+    if text.strip() and not _CONTROL.sub("", text).strip():
+        text = "(only control characters)"
     return TaskOutput(alloc["JobID"], alloc["ID"], task, stream, redact(text))
+
+
+def _end_of_long_line(line: str) -> str:
+    """Return the last words of a line whose beginning was not read; its first word may be the end of a secret."""
+    words = redact(line).split()[1:]
+    if not words or len(words[-1]) > _WIDTH:
+        return f"(a line of more than {_BYTES // 1024} KiB, which is not shown)"
+    return "..." + " ".join(words)[3 - _WIDTH :]
 
 
 def note_failed_tasks(error: BaseException, job: BaseJob) -> None:

@@ -11,7 +11,7 @@ from nomad_testkit.errors import AgentApiError, Context, notes_of
 from nomad_testkit.jobs.base import BaseJob
 from nomad_testkit.jobs.failures import state_of
 from nomad_testkit.jobs.task_events import described_events
-from nomad_testkit.jobs.task_output import STREAMS, TaskOutput, keep_outputs, outputs_of, read_stream
+from nomad_testkit.jobs.task_output import STREAMS, TaskOutput, keep_outputs, outputs_of, read_stream, unread
 from nomad_testkit.jobs.task_runs import started_tasks
 from nomad_testkit.redaction import redact
 from nomad_testkit.wait import Deadline
@@ -92,7 +92,8 @@ def _outputs(job: BaseJob, allocation: Json, task: str) -> Iterator[TaskOutput]:
     for stream in STREAMS:
         try:
             output = read_stream(job.nomad, allocation, task, stream)
-        except AgentApiError:
+        except AgentApiError as error:
+            yield from filter(None, [unread(allocation, task, stream, error.message)])
             return
         if output.lines:
             yield output
