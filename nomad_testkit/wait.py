@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import copy_context
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, overload
 
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
@@ -94,6 +94,26 @@ def either[T](problem: Pending | Broken | None, otherwise: T) -> Pending | Broke
     Pending(seen='no leader')
     """
     return otherwise if problem is None else problem
+
+
+def led_by[V: (Pending, Broken)](cause: str, symptom: V) -> V:
+    """Put a cause, if there is one, before what an answer says.
+
+    >>> led_by("its check fails", Pending("it is not healthy"))
+    Pending(seen='its check fails; it is not healthy')
+    """
+    return _reworded(symptom, lambda text: f"{cause}; {text}") if cause else symptom
+
+
+def with_lines[V: (Pending, Broken)](answer: V, lines: Iterable[str], *, separator: str = "\n    ") -> V:
+    """Add lines below what an answer says. Acceptances hold only its first line."""
+    return _reworded(answer, lambda text: separator.join([text, *lines]))
+
+
+def _reworded[V: (Pending, Broken)](answer: V, change: Callable[[str], str]) -> V:
+    if isinstance(answer, Broken):
+        return replace(answer, reason=change(answer.reason))
+    return replace(answer, seen=change(answer.seen))
 
 
 def causes_in(answers: Iterable[Pending | Broken]) -> tuple[Cause, ...]:

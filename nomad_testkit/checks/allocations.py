@@ -5,9 +5,10 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Self
 
+from nomad_testkit.jobs.endings import Ending
 from nomad_testkit.jobs.intended_exits import IntendedExits, intended_exits
 from nomad_testkit.jobs.refusals import Refusal
-from nomad_testkit.jobs.task_events import last_event, why_unfinished
+from nomad_testkit.jobs.task_events import last_event, last_fatal_signal, why_unfinished
 from nomad_testkit.jobs.task_runs import main_tasks
 
 
@@ -50,6 +51,12 @@ class ParsedAllocation:
     """In a batch job, the main tasks that have not exited with 0 by themselves, although Nomad calls it complete."""
     refusals: tuple[Refusal, ...] = ()
     """What its templates may not read."""
+    ending: Ending | None = None
+    """What has taken it from its client, unless another allocation has replaced it since."""
+    follow_up: str = ""
+    """The id of the delayed evaluation that will replace it."""
+    fatal_signal: str = ""
+    """The signal through Nomad after which a task has failed."""
 
     @classmethod
     def parse(cls, alloc: Mapping[str, Any], group: Mapping[str, Any] | None = None, *, finite: bool = False) -> Self:
@@ -82,6 +89,9 @@ class ParsedAllocation:
             created_at=int(alloc.get("CreateTime") or 0),
             intended_exits=intended_exits(states, group or {}),
             unfinished=tuple(_unfinished(states, group or {})) if has_ended else (),
+            ending=None if alloc.get("NextAllocation") else Ending.of(alloc),
+            follow_up=str(alloc.get("FollowupEvalID") or ""),
+            fatal_signal=last_fatal_signal(alloc),
         )
 
     @property
@@ -101,7 +111,9 @@ class ParsedAllocation:
 
     def __str__(self) -> str:
         text = f"{self.name} on {self.node} is {self.status}"
-        if self.desired != "run":  # drained, scaled in, preempted, or of an older version
+        if self.ending:
+            text += f", and {self.ending}"
+        elif self.desired != "run":  # replaced, scaled in, or of an older version
             text += ", being stopped by Nomad" if self.status in ("pending", "running") else ", stopped by Nomad"
         text += f", restarted {_times(self.restarts)}" if self.restarts else ""
         text += f", replaced {_times(len(self.replaced_at))} after a failure" if self.replaced_at else ""

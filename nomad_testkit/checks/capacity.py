@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 from nomad_testkit.checks.evaluations import Evaluation
 from nomad_testkit.errors import AgentApiError
-from nomad_testkit.jobs.demands import Client, ready_clients
+from nomad_testkit.jobs.demands import Client, ready_clients, unavailable
 from nomad_testkit.words import limited
 lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
@@ -71,8 +71,23 @@ def _left(client: Client, allocations: Iterable[Mapping[str, Any]], key: _Dimens
     return amount(client["NodeResources"]) - amount(client.get("ReservedResources")) - sum(map(amount, tasks))
 
 
-def shortage(dimension: str, metric: Mapping[str, Any], clients: Sequence[Client]) -> str:
+def _asked(metric: Mapping[str, Any], key: _Dimension) -> int:
+    asked = sum(int(task.get(key.of_task) or 0) for task in (metric.get("ResourcesExhausted") or {}).values())
+    return asked // (1 + int(metric.get("CoalescedFailures") or 0))  # Nomad adds up what all these allocations ask for
+
+
+def fits_an_empty_client(metric: Mapping[str, Any], clients: Sequence[Client]) -> bool:
+    """Return whether a client in use is large enough for what the scheduler found no room for; true if unknown."""
+    sized = [client for client in clients if LEFT in client and not unavailable(client)]
+    return not sized or any(
+        all(_asked(metric, key) <= _left(client, (), key) for key in _DIMENSIONS.values()) for client in sized
+    )
+
+
+def shortage(dimension: str, metric: Mapping[str, Any], clients: Sequence[Client], *, has_fitted: bool = False) -> str:
     """Say how much of a dimension is asked for, which clients have too little, and what helps; empty if unknown.
+
+    A larger instance is no remedy for a group that `has_fitted` until something took its place.
 
     >>> client = {"Name": "tiny", "Left": {"memory": 1800}}
     >>> shortage("memory", {"ResourcesExhausted": {"web": {"MemoryMB": 4096}}}, [client])[:78]
@@ -81,8 +96,7 @@ def shortage(dimension: str, metric: Mapping[str, Any], clients: Sequence[Client
     if (key := _DIMENSIONS.get(dimension)) is None:  # such as disk or a port: the clients are known if it is all
         everywhere = metric["DimensionExhausted"][dimension] == len(clients)
         return f": {first_few([client['Name'] for client in clients])}" if everywhere else ""
-    asked = sum(int(task.get(key.of_task) or 0) for task in (metric.get("ResourcesExhausted") or {}).values())
-    asked //= 1 + int(metric.get("CoalescedFailures") or 0)  # Nomad adds up what all these allocations ask for
+    asked = _asked(metric, key)
     every = sorted(((one[LEFT][dimension], one["Name"]) for one in clients if LEFT in one), key=lambda row: -row[0])
     # A client with enough left was rejected for another reason.
     short = [(max(0, left), name) for left, name in every if left < asked]
@@ -90,7 +104,8 @@ def shortage(dimension: str, metric: Mapping[str, Any], clients: Sequence[Client
     known = [f"{asked} {key.unit} asked for"] if asked else []
     known += [f"at most {max(0, *left)} {key.unit} available on a client"] if left else []
     names = first_few([f"{name} has {amount} {key.unit}" for amount, name in short])
-    return f": {', '.join(known)}{f': {names} ({_REMEDY})' if short else ''}" if known else ""
+    remedy = "" if has_fitted else f" ({_REMEDY})"
+    return f": {', '.join(known)}{f': {names}{remedy}' if short else ''}" if known else ""
 
 
 def first_few(texts: Sequence[str], separator: str = ", ") -> str:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import cache
 from operator import itemgetter
 from typing import Any, Literal
 
@@ -31,6 +32,7 @@ from nomad_testkit.jobs.demands import (
     unmet,
 )
 from nomad_testkit.jobs.deployments import Deployment
+from nomad_testkit.jobs.endings import EndedBy, Ending
 from nomad_testkit.jobs.job import Job
 lazy from nomad_testkit.agents.clients.nomad import NomadClient
 
@@ -169,6 +171,7 @@ def job_state(
         # A job that was purged before left allocations under the same id.
         if row["CreateIndex"] >= facts["CreateIndex"]
     )
+    allocations = _with_endings(nomad, allocations, clients)
     absent: tuple[LeftOut, ...] = ()
     in_flux = False
     if job.everywhere and not job.launches:
@@ -197,6 +200,32 @@ def job_state(
         is_stopped=bool(facts["Stop"]),
         counts=job.groups,
         volumes=_awaited_volumes(nomad, facts, last_word(current) if job.everywhere else current),
+    )
+
+
+def _with_endings(
+    nomad: NomadClient, allocations: Sequence[ParsedAllocation], clients: Sequence[Client]
+) -> tuple[ParsedAllocation, ...]:
+    """Add what Nomad records elsewhere: the job that has preempted an allocation, and the drain of its client."""
+    drained = {client["ID"] for client in clients if client.get("LastDrain") and unavailable(client)}
+
+    @cache
+    def job_of(allocation_id: str) -> str:
+        with suppress(AgentApiError):  # it may be purged, or in a namespace that the token may not read
+            job = nomad.get(f"/v1/allocation/{allocation_id}", **nomad.stale)["Job"]
+            return f"the job {job['ID']} of priority {job['Priority']}"
+        return ""
+
+    def completed(ending: Ending, node_id: str) -> Ending:
+        if ending.preemptor_id:
+            return replace(ending, preemptor=job_of(ending.preemptor_id))
+        if ending.by in (EndedBy.MIGRATION, EndedBy.TAINTED_CLIENT) and node_id in drained:
+            return Ending(EndedBy.DRAIN)
+        return ending
+
+    return tuple(
+        replace(alloc, ending=completed(alloc.ending, alloc.node_id)) if alloc.ending else alloc
+        for alloc in allocations
     )
 
 

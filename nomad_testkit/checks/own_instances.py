@@ -8,12 +8,12 @@ from typing import Self
 
 from nomad_testkit.checks.service_health import ServiceInstance
 from nomad_testkit.checks.service_jobs import ServiceJob, blocks_of, checks_of
-from nomad_testkit.cluster.check import ClusterView, Verdict, own_jobs_of
+from nomad_testkit.cluster.check import ClusterView, Verdict, own_jobs_of, seen_in
 from nomad_testkit.cluster.freshness import Freshness, Settling, Unnoticed
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.jobs.effects import seconds_to_fail, seconds_to_render
 from nomad_testkit.jobs.job import Job
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, led_by, with_lines
 
 Objection = Pending | Broken | None
 """Why instances that look right prove nothing; None if they do."""
@@ -119,8 +119,18 @@ def strongest(objections: Iterable[Objection]) -> Objection:
 
 
 def unless(verdict: Verdict, objections: Iterable[Objection]) -> Verdict:
-    """Return a verdict, unless it is a pass without evidence, or a wait that is in vain."""
+    """Apply the strongest objection to a verdict.
+
+    Any objection overrides Ok. A Broken one overrides a symptom too, which stays below it. One that names a defect, and
+    not only a lack of fresh evidence, comes before the symptom.
+    """
     objection = strongest(objections)
-    if objection is not None and (isinstance(verdict, Ok) or isinstance(objection, Broken)):
+    if objection is None:
+        return verdict
+    if isinstance(verdict, Ok):
         return objection
-    return verdict
+    if isinstance(objection, Broken):
+        return with_lines(objection, [seen_in(verdict)])
+    if isinstance(verdict, Broken) or isinstance(objection, Settling | Unnoticed):
+        return verdict
+    return led_by(objection.seen, verdict)

@@ -18,14 +18,18 @@ _BRIDGE = (
 )
 
 
-def why_unplaced(failure: PlacementFailure, needs: Needs, clients: Sequence[Client]) -> str:
+def why_unplaced(
+    failure: PlacementFailure, needs: Needs, clients: Sequence[Client], *, has_fitted: bool = False
+) -> str:
     """Describe the reasons of a failure, given its group's needs and the ready clients."""
     coalesced = failure.metric.get("CoalescedFailures")
     more = f" (and {coalesced} more allocations)" if coalesced else ""
-    return f"group {failure.group!r}{more}: {'; '.join(reasons_of(failure, needs, clients))}"
+    return f"group {failure.group!r}{more}: {'; '.join(reasons_of(failure, needs, clients, has_fitted=has_fitted))}"
 
 
-def reasons_of(failure: PlacementFailure, needs: Needs, clients: Sequence[Client]) -> list[str]:
+def reasons_of(
+    failure: PlacementFailure, needs: Needs, clients: Sequence[Client], *, has_fitted: bool = False
+) -> list[str]:
     """List the reasons of a failure, and the clients that might have fitted if they were in use."""
     metric = failure.metric
     filters, exhausted = (metric.get(key) or {} for key in ("ConstraintFiltered", "DimensionExhausted"))
@@ -33,7 +37,7 @@ def reasons_of(failure: PlacementFailure, needs: Needs, clients: Sequence[Client
     there = [client for client in in_scope if not unavailable(client)]
     reasons = [text for name, count in sorted(filters.items()) for text in _filtered(name, count, needs, there)]
     reasons += [
-        f"dimension {name!r} exhausted on {_nodes(count)}{shortage(name, metric, there)}"
+        f"dimension {name!r} exhausted on {_nodes(count)}{shortage(name, metric, there, has_fitted=has_fitted)}"
         for name, count in sorted(exhausted.items())
     ]
     reasons += [f"quota exhausted: {name}" for name in metric.get("QuotaExhausted") or ()]
@@ -112,13 +116,14 @@ def why_not_placed(
     clients: Sequence[Client],
     settled: Collection[str] = (),
     candidates: Mapping[str, Sequence[Client]] | None = None,
+    crowded_out: Collection[str] = (),
 ) -> str | None:
     """Say why a job's allocations cannot be placed now; None if there is no reason.
 
     `needs` are those of each group, `clients` the ready ones. A failure counts while the evaluation that it left behind
     is blocked: after that the scheduler has found a node, or tries again. Groups of a system job that run somewhere are
     `settled`: that a constraint keeps them from other nodes is no failure. `candidates` has, for such a group, the
-    clients that it should also run on.
+    clients that it should also run on. Groups that were `crowded_out` have fitted before.
     """
     reasons = [
         f"evaluation {evaluation.id[:8]} failed: {evaluation.description or 'Nomad gives no reason'}"
@@ -127,7 +132,10 @@ def why_not_placed(
     ]
     reasons += [
         why_unplaced(
-            failure, needs.get(failure.group, Needs(failure.group)), (candidates or {}).get(failure.group) or clients
+            failure,
+            needs.get(failure.group, Needs(failure.group)),
+            (candidates or {}).get(failure.group) or clients,
+            has_fitted=failure.group in crowded_out,
         )
         for failure in open_failures(evaluations)
         if failure.exhausted or failure.group not in settled

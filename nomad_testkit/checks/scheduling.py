@@ -11,6 +11,7 @@ from nomad_testkit.checks.capacity import first_few
 from nomad_testkit.checks.causes import explained_state
 from nomad_testkit.checks.job_state import Goal, JobState
 from nomad_testkit.checks.placement import lacks_room, nowhere, open_failures, why_not_placed
+from nomad_testkit.checks.replacements import crowded_out, describe_endings, replacement_lines, unreplaced
 from nomad_testkit.cluster.check import (
     Answer,
     Check,
@@ -25,10 +26,11 @@ from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.cluster.needs import unmet
 from nomad_testkit.jobs.demands import unavailable
-from nomad_testkit.jobs.deployments import why_failed, why_it_waits
+from nomad_testkit.jobs.deployments import deployment_of, why_failed, why_it_waits
+from nomad_testkit.jobs.health_checks import failing_checks
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.jobs.versions import expected_version, why_behind
-from nomad_testkit.wait import Broken, Ok, Pending
+from nomad_testkit.wait import Broken, Ok, Pending, led_by, with_lines
 
 __all__ = ["AllocationsRunning", "BatchCompleted", "JobState", "JobView", "Spread"]
 
@@ -50,6 +52,8 @@ class JobView:
     has_consul: bool = False
     objection: Pending | None = None
     """Why it proves nothing that the allocations run."""
+    failing_checks: str = ""
+    """The health checks that hold up its deployment."""
 
     def done(self, goal: Goal) -> int:
         """Count the allocations that have reached the goal, according to the first server."""
@@ -72,7 +76,20 @@ def observe_job(cluster: ClusterView, job: Job, *, autoscaled: bool = False) -> 
     if answers:
         lowest = min(answer.value.version for answer in answers)
         version = expected_version(cluster.nomad_servers[0].nomad, job, lowest)
-    return JobView(job.id, answers, version, growth, has_consul=not unmet(cluster, "consul"))
+    failing = _holding_up(job, answers[0].value) if answers else ""
+    return JobView(job.id, answers, version, growth, has_consul=not unmet(cluster, "consul"), failing_checks=failing)
+
+
+def _holding_up(job: Job, state: JobState) -> str:
+    """Describe the checks for which a deployment waits, or has failed."""
+    deployment = deployment_of(state.deployments, state.version, job.version)
+    # Under a fault a client may not respond, which would cost each look a time-out.
+    if deployment is None or deployment.status == "successful" or job.changes.outages():
+        return ""
+    running = [alloc.id for alloc in state.running]
+    if why_no_place(state) or unreplaced(state) or why_it_waits([deployment], deployment.version, running):
+        return ""  # it has another cause, and the checks of the other allocations may only be new
+    return failing_checks(job, job.history.listed or (), deployment.version)
 
 
 def on_hosts(cluster: ClusterView, view: JobView, keep: Sequence[str] = ()) -> JobView:
@@ -106,8 +123,13 @@ def judge_state(
     deployment runs, no evaluation is pending or delayed, and no allocation is due to be replaced. A system job should
     have an allocation on every client that it fits, and on every client that is left out only by a defect. `growth`
     says why clients may come for what waits for room. The groups and counts are those of the current version, also if
-    somebody has changed them since the submission.
+    somebody has changed them since the submission. The last clauses say whether Nomad replaces what has ended.
     """
+    verdict = _judge_goal(state, goal, asked_version, growth, has_consul=has_consul)
+    return verdict if isinstance(verdict, Ok) else with_lines(verdict, replacement_lines(state), separator="; ")
+
+
+def _judge_goal(state: JobState, goal: Goal, asked_version: int | None, growth: str, *, has_consul: bool) -> Verdict:
     if behind := why_behind(state.version, asked_version):
         return Pending(behind)
     if state.launches:
@@ -218,7 +240,10 @@ def why_no_place(state: JobState) -> str:
     if state.everywhere:
         settled = {alloc.group for alloc in state.allocations if alloc.desired == "run"}
     candidates = {group: _clients_without(state, group) for group in settled}
-    why = why_not_placed(state.decisive, needs, state.clients, settled, candidates)
+    ended = crowded_out(state)
+    why = why_not_placed(state.decisive, needs, state.clients, settled, candidates, {alloc.group for alloc in ended})
+    if why and ended:
+        return "; ".join([*describe_endings(ended), why])
     if not why and state.everywhere and state.decisive:  # without any node to try, the scheduler reports no failure
         why = "; ".join(
             f"group {name!r}: {reason}"
@@ -261,7 +286,7 @@ def _judge(view: JobView, goal: Goal) -> Verdict:
     """Combine the servers' answers; Broken only if all say so, since one that lags may report an earlier state."""
 
     def judge_one(state: JobState) -> Verdict:
-        return judge_state(state, goal, asked_version=view.version, growth=view.growth, has_consul=view.has_consul)
+        return _judge_goal(state, goal, view.version, view.growth, has_consul=view.has_consul)
 
     def faults(verdict: Verdict) -> list[str]:
         if isinstance(verdict, Ok):
@@ -270,11 +295,16 @@ def _judge(view: JobView, goal: Goal) -> Verdict:
 
     verdicts = [Answer(answer.host, judge_one(answer.value)) for answer in view.answers]
     if verdicts and all(isinstance(answer.value, Broken) for answer in verdicts):
-        return Broken(f"{view.job_id} {seen_in(verdicts[0].value)}")
+        return with_causes(Broken(f"{view.job_id} {seen_in(verdicts[0].value)}"), view)
     if waits := merged(verdicts, faults):
-        return Pending("; ".join(waits))
+        return with_causes(Pending("; ".join(waits)), view)
     summary = f"{view.done(goal)} allocations of {view.job_id} {_DOES[goal]}"
     return Ok("; ".join([summary, *_remarks(view.answers[0].value)]))
+
+
+def with_causes[V: (Pending, Broken)](verdict: V, view: JobView) -> V:
+    """Put the failing checks before a symptom, and add whether Nomad replaces the allocations that have ended."""
+    return with_lines(led_by(view.failing_checks, verdict), replacement_lines(view.answers[0].value))
 
 
 def _remarks(state: JobState) -> list[str]:

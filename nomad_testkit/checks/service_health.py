@@ -13,6 +13,7 @@ from nomad_testkit.agents.time_spans import seconds
 from nomad_testkit.checks.per_agent import own_hosts
 from nomad_testkit.cluster.matching import HostIndex, Listed
 from nomad_testkit.errors import AgentApiError, HostError, NeedsAccess
+from nomad_testkit.jobs.health_checks import CheckResult as CheckResult
 lazy from nomad_testkit.agents.clients.nomad import NomadClient
 lazy from nomad_testkit.cluster.check import ClusterView
 
@@ -22,33 +23,10 @@ AgentChecks = Callable[[], Mapping[str, Json]]
 
 _MOST_AGENTS = 5
 """How many one look asks for the output of their checks."""
-_OUTPUT = 300
-"""Characters of a check's output to show; an HTTP check's contains the whole body."""
 _ALLOCATION = re.compile(r"_nomad-task-([0-9a-f-]{36})")
 """The beginning of the ids of the services that Nomad registers in Consul."""
 REFUSED = re.compile(r"connection re(fused|set)|no route to host|: EOF", re.IGNORECASE)
 """The output of a check whose port nothing serves; Docker's proxy accepts the connection, and then closes it."""
-
-
-@dataclass(frozen=True, slots=True)
-class CheckResult:
-    """The last result of a service's check.
-
-    >>> str(CheckResult("alive", "critical", "HTTP GET /:  404 gone "))
-    "'alive' is critical: HTTP GET /: 404 gone"
-    """
-
-    name: str
-    state: str
-    output: str
-
-    @property
-    def passes(self) -> bool:
-        """Whether it passes, in Consul's word or in Nomad's."""
-        return self.state in ("passing", "success")
-
-    def __str__(self) -> str:
-        return f"{self.name!r} is {self.state}: {' '.join(self.output.split())[:_OUTPUT] or 'no output'}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +67,7 @@ class ServiceInstance:
         if any(one["Status"] != "passing" and not one.get("ServiceID") for one in entry["Checks"]):
             agent = dict  # its node has failed, so it would not respond
         service, node = entry["Service"], entry["Node"]
-        results = [CheckResult(one["Name"], one["Status"], _output(one, agent)) for one in entry["Checks"]]
+        results = [_result(one, agent) for one in entry["Checks"]]
         own = [result for result, one in zip(results, entry["Checks"], strict=True) if one.get("ServiceID")]
         allocation = _ALLOCATION.match(service.get("ID", ""))
         return cls(
@@ -110,7 +88,7 @@ class ServiceInstance:
     def of_nomad(cls, nomad: NomadClient, entry: Json, node: str = "") -> ServiceInstance:
         """Read one entry of Nomad's GET /v1/service/:name, and query its checks. Raises AgentApiError."""
         results = [
-            CheckResult(check["Check"], check["Status"], check.get("Output") or "")
+            CheckResult.of_nomad(check)
             for check in nomad.in_namespace(entry["Namespace"]).allocation_checks(entry["AllocID"])
             if check["Service"] == entry["ServiceName"]
         ]
@@ -133,13 +111,13 @@ def _period(check: Json) -> float:
     return sum(seconds(check[key]) for key in ("Interval", "Timeout") if check.get(key))
 
 
-def _output(check: Json, agent: AgentChecks) -> str:
-    """Return the latest output of a failing check, which its own agent knows; else the one in Consul's catalog."""
+def _result(check: Json, agent: AgentChecks) -> CheckResult:
+    """Return the latest result of a failing check, which its own agent knows; else the one in Consul's catalog."""
     if check["Status"] != "passing" and check.get("ServiceID"):
         latest = agent().get(check.get("CheckID", ""))
-        if latest and latest["Status"] != "passing" and latest["Output"]:
-            return str(latest["Output"])
-    return str(check.get("Output") or "")
+        if latest and latest["Status"] != "passing":
+            return CheckResult.of_consul({**check, "Output": latest["Output"] or check.get("Output")}, is_latest=True)
+    return CheckResult.of_consul(check, is_latest=False)
 
 
 class LatestOutputs:

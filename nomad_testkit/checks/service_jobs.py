@@ -129,8 +129,17 @@ class ServiceJob:
                 yield Pending(f"{allocation['Name']} of version {allocation['JobVersion']} is still registered")
             else:
                 yield from self._of_registered(allocation, instance)
+        yield from self._of_forgotten(by_allocation.keys())
         if count != 0 and not failure:
             yield from self._of_canaries(by_allocation.keys())
+
+    def _of_forgotten(self, registered: Iterable[str]) -> Iterator[Pending]:
+        """Nomad's garbage collection removes an allocation that has ended, but not an instance that it has left."""
+        if self.job.launches:  # its children's allocations are not listed
+            return
+        listed = {allocation["ID"] for allocation in self.allocations}
+        for allocation_id in sorted(self.job.history.allocation_ids.intersection(registered) - listed):
+            yield Pending(f"the allocation {allocation_id[:8]} of {self.job.id} is gone, and still registered")
 
     def _of_kept(self, allocation: Json) -> Iterator[Settling]:
         """The update has not touched it, but another action may have."""
@@ -144,9 +153,10 @@ class ServiceJob:
         blocks = blocks_of(self.spec, group, self.service)
         parsed = ParsedAllocation.parse(allocation, group, finite=is_batch(self.spec))
         # A lost client's tasks may still serve, and its Consul agent knows better than Nomad.
-        if self._is_changed and parsed.desired != "run" and parsed.status != "lost":
+        is_stopped = self._is_changed and parsed.desired != "run" and parsed.status != "lost"
+        if is_stopped or parsed.status in ("failed", "complete"):
             yield Pending(f"{parsed}, and still registered")
-        if self._predates_change(allocation) and (parsed.idle or parsed.status in ("pending", "failed", "complete")):
+        elif self._predates_change(allocation) and (parsed.idle or parsed.status == "pending"):
             yield Pending(str(parsed))
         period = seconds_to_fail(checks := checks_of(blocks))
         yield from _settling(allocation, self.freshness.seconds_left_of(self.job, parsed, group, period))

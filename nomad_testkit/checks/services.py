@@ -1,6 +1,6 @@
 """A job's service, in Consul or in Nomad itself: healthy, resolvable, and gone once the job has stopped."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Literal, Self
@@ -21,6 +21,7 @@ from nomad_testkit.cluster.check import (
     Answer,
     Check,
     ClusterView,
+    Unanswered,
     Verdict,
     ask_every,
     is_shared,
@@ -28,11 +29,13 @@ from nomad_testkit.cluster.check import (
 )
 from nomad_testkit.cluster.host import CONSUL_DNS_PORT, Host
 from nomad_testkit.errors import AgentApiError, NeedsAccess
-from nomad_testkit.wait import Broken, Ok, Pending, either
+from nomad_testkit.wait import Broken, Ok, Pending, either, with_lines
+from nomad_testkit.words import limited
 lazy from nomad_testkit.agents.clients import dns
 lazy from nomad_testkit.agents.clients.dns import DnsAnswer
 
 _NEEDS = "Consul's DNS port"
+_MOST_CHECKS = 3
 _ANY = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - read from a configuration, not bound
 
 
@@ -142,7 +145,7 @@ def _objection(own: OwnInstances, view: DnsView) -> Objection:
     """A name has the records of all jobs, so those of others must not be the only ones."""
     passing = own.among(view.passing)
     objection = own.objection(passing)
-    if not passing and not isinstance(objection, Broken):
+    if view.passing and not passing and not isinstance(objection, Broken):
         return Pending(f"service {own.service} resolves to no instance of the test's jobs")
     return objection
 
@@ -195,6 +198,14 @@ class ServiceResolves(ServiceCheck[tuple[Answer[DnsView], ...]]):
 
     def judge(self, observed: tuple[Answer[DnsView], ...]) -> Verdict:
         return unless(self._judge_records(observed), (answer.value.objection for answer in observed))
+
+    def _hints(self, cluster: ClusterView) -> Iterator[str]:
+        """DNS leaves out an instance whose check fails, and does not say so."""
+        yield from super()._hints(cluster)
+        with suppress(AgentApiError, Unanswered, NeedsAccess):
+            for answer in ServiceHealthy(self.service).observe(cluster).answers[:1]:
+                failing = [f"{one.node}: check {check}" for one in answer.value for check in one.failing]
+                yield from limited(failing, _MOST_CHECKS)
 
     def _judge_records(self, observed: tuple[Answer[DnsView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
@@ -270,7 +281,9 @@ class ServiceGone(Check[tuple[Answer[GoneView], ...]]):
     def judge(self, observed: tuple[Answer[GoneView], ...]) -> Verdict:
         wrong = merged(observed, self._faults)
         if wrong:
-            return Pending("; ".join(wrong))
+            owners = {one.allocation[:8] for answer in observed for one in answer.value.instances if one.allocation}
+            lines = [f"these allocations have registered it: {', '.join(sorted(owners))}"] if owners else []
+            return with_lines(Pending("; ".join(wrong)), lines)
         verdict = either(unresolved(self.service), Ok(f"service {self.service} is gone"))
         return unless(verdict, (answer.value.objection for answer in observed))
 

@@ -9,8 +9,9 @@ from nomad_testkit.jobs.base import BaseJob, has_due_evaluation
 from nomad_testkit.jobs.crashes import CrashWatch
 from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_it_waits
 from nomad_testkit.jobs.failures import explaining, job_error
+from nomad_testkit.jobs.health_checks import failing_checks
 from nomad_testkit.jobs.versions import expected_version, why_behind
-from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, pending_on, wait_until
+from nomad_testkit.wait import Broken, Deadline, Ok, Pending, deadline_of, led_by, pending_on, wait_until
 
 WITHIN = 120.0
 _BLOCKED = "blocked due to active deployment"
@@ -30,13 +31,14 @@ def promote(job: BaseJob, within: float | Deadline) -> None:
             return found
         deployment = found.value
         if deployment.status in ("failed", "cancelled", "paused"):
-            return Broken(f"{deployment} is {deployment.status}: {deployment.description}")
+            stopped = Broken(f"{deployment} is {deployment.status}: {deployment.description}")
+            return led_by(_failing_checks(job, deployment), stopped)
         if deployment.is_promoted:
             return Ok(None)
         if not deployment.canaries:
             return Broken(f"{deployment} has no canaries; Nomad places them only for an update that replaces tasks")
         if unhealthy := deployment.unhealthy_canaries():
-            return Pending(unhealthy)
+            return led_by(_failing_checks(job, deployment), Pending(unhealthy))
         job.nomad.put(f"/v1/deployment/promote/{deployment.id}", {"DeploymentID": deployment.id, "All": True})
         return Ok(None)
 
@@ -66,7 +68,11 @@ def _why_blocked(job: BaseJob) -> Pending | Broken:
     running = [one["ID"] for one in job.nomad.job_allocations(job.id) if one["ClientStatus"] == "running"]
     if waits := why_it_waits([deployment], deployment.version, running):
         return Broken(waits)
-    return Pending(f"{deployment} is still {deployment.status}")
+    return led_by(_failing_checks(job, deployment), Pending(f"{deployment} is still {deployment.status}"))
+
+
+def _failing_checks(job: BaseJob, deployment: Deployment) -> str:
+    return failing_checks(job, job.nomad.job_allocations(job.id), deployment.version)
 
 
 def start_child(job: BaseJob, meta: Mapping[str, str], payload: str | bytes) -> dict[str, Any]:

@@ -210,6 +210,9 @@ class CrashWatch:
         reason = f"{self._job.id} crashed: task {name} of {place} {how}: {event}"
         if output := read_output(self._job.nomad, allocation, name):
             reason += f"; {output.summary}"
+        if task.has_failed and not task.is_rescheduled:
+            why = "it is a system job" if self._job.everywhere else "its reschedule block allows no replacement"
+            reason += f"\n    Nomad does not reschedule it: {why}."
         subject = f"{stable(self._job.original_id)}: task {name}: {value_of(event, with_numbers=True)}"
         if self.block_began is None:
             return Broken(reason, Cause("job-crashed", subject))

@@ -6,6 +6,7 @@ from typing import Any
 
 from nomad_testkit.errors import AgentApiError, JobError
 from nomad_testkit.jobs.base import BaseJob
+from nomad_testkit.jobs.endings import Ending
 from nomad_testkit.jobs.task_events import last_event
 from nomad_testkit.jobs.task_output import TaskOutput, failed_outputs, read_output
 from nomad_testkit.redaction import redact
@@ -39,8 +40,6 @@ def last_outputs(job: BaseJob, allocations: Sequence[Json], otherwise: Json, tas
     """Read the output of the tasks that have failed in some allocations, or else of a task of another one."""
     if failed := failed_outputs(job.nomad, allocations):
         return failed
-    if otherwise["ClientStatus"] in ("lost", "unknown"):  # its client would not respond
-        return []
     outputs = (read_output(job.nomad, otherwise, name) for name in ([task] if task else otherwise["TaskStates"]))
     return [output for output in outputs if output][:1]
 
@@ -64,6 +63,8 @@ def state_of(job: BaseJob, allocation: Json) -> str:
     """Describe an allocation in one line, with Nomad's reason unless it runs or is complete."""
     status = allocation["ClientStatus"]
     text = f"{allocation['Name']} of version {allocation['JobVersion']} on {job.host_name(allocation)} is {status}"
+    if ending := Ending.of(allocation):
+        text += f", and {ending}"
     if status in ("pending", "failed") and (event := last_event(allocation, {})):
         return f"{text}: {event}"
     return text

@@ -62,7 +62,6 @@ class Job(BaseJob):
         """What keeps a submitted job apart from others; empty for one that was only found."""
         self._dispatched: list[Job] = []
         self.crashes = CrashWatch(self, may_crash=None if may_crash is None else _is_true("may_crash", may_crash))
-        self._host_of: HostFinder = lambda node: None
         self._postponed = PostponedStops()
         self._is_in_test: Callable[[], bool] = bool
         self._last_records: Sequence[TaskRecord] = ()

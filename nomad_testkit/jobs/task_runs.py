@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from nomad_testkit.jobs.intended_exits import is_intended
-from nomad_testkit.jobs.task_events import out_of_memory
+from nomad_testkit.jobs.task_events import why_killed
 
 Json = Mapping[str, Any]
 TaskKey = tuple[str, str]
@@ -26,8 +26,8 @@ class TaskRun:
     started: int
     """In nanoseconds since the epoch, by the clock of its host."""
     end: Json | None = None
-    got_signal: bool = False
-    """Whether Nomad has sent it one."""
+    signaling: Json | None = None
+    """The last event with which Nomad has sent it a signal."""
 
     @property
     def seconds(self) -> float:
@@ -41,7 +41,7 @@ class TaskRun:
         if details.get("oom_killed") == "true":
             return False
         number = int(details.get("signal") or 0) or int(details.get("exit_code") or 0) - 128
-        return self.got_signal or number in _SIGNALS_OF_OPERATORS
+        return self.signaling is not None or number in _SIGNALS_OF_OPERATORS
 
 
 def _runs(state: Json) -> list[TaskRun]:
@@ -54,7 +54,7 @@ def _runs(state: Json) -> list[TaskRun]:
         elif runs and not runs[-1].end and kind in _ENDS:
             runs[-1] = replace(runs[-1], end=event)
         elif runs and not runs[-1].end and kind == "Signaling":
-            runs[-1] = replace(runs[-1], got_signal=True)
+            runs[-1] = replace(runs[-1], signaling=event)
     return runs
 
 
@@ -99,7 +99,8 @@ class Task:
 
     def describe_end(self, run: TaskRun) -> str:
         end = run.end or {}
-        return " ".join(str(end.get("DisplayMessage") or end["Type"]).split()) + out_of_memory(end, self.spec)
+        message = " ".join(str(end.get("DisplayMessage") or end["Type"]).split())
+        return message + why_killed(end, run.signaling, self.spec)
 
     def has_crashed(self, run: TaskRun) -> bool:
         """Return whether a run has ended within `min_healthy_time`, although nobody asked it to."""

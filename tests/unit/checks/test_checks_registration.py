@@ -133,11 +133,11 @@ def test_only_a_nomad_that_should_register_itself_is_missing(config: dict[str, A
     assert Registered("nomad", 3).verdict(cluster.with_answer("nomad", "/v1/agent/self", {"config": config})) == verdict
 
 
-def failing_entry(node: str, output: str, serf: str = "passing") -> dict[str, Any]:
+def failing_entry(node: str, output: str, serf: str = "passing", kind: str = "ttl") -> dict[str, Any]:
     service = {"ID": "_nomad-task-0a1b2c3d-0000-4000-8000-123456789abc-group-api-api-http", "Address": "", "Port": 80}
     check = {"Name": "ready", "CheckID": "c1", "Status": "critical", "Output": output, "ServiceID": service["ID"]}
     of_node = {"Name": "Serf", "Status": serf, "Output": "", "ServiceID": ""}
-    return {"Node": {"Node": node, "Address": ""}, "Service": service, "Checks": [of_node, check]}
+    return {"Node": {"Node": node, "Address": ""}, "Service": service, "Checks": [of_node, check | {"Type": kind}]}
 
 
 @pytest.mark.parametrize(
@@ -148,6 +148,8 @@ def failing_entry(node: str, output: str, serf: str = "passing") -> dict[str, An
         (failing_entry("i-1", "refused"), {"Status": "passing", "Output": "200 OK"}, "refused"),
         (failing_entry("i-1", "refused", serf="critical"), {"Status": "critical", "Output": "404"}, "refused"),
         (failing_entry("elsewhere", ""), {"Status": "critical", "Output": "404"}, "no output"),
+        (failing_entry("elsewhere", "", kind="http"), {}, "only its own agent has its output"),
+        (failing_entry("i-1", "", kind="http"), {"Status": "critical", "Output": ""}, "it has not run yet"),
     ],
 )
 def test_the_output_of_a_failing_check_comes_from_its_own_agent(entry: Any, at_agent: Any, said: str) -> None:

@@ -477,7 +477,7 @@ def test_what_nomad_stopped_before_its_end_is_not_complete() -> None:
 def test_a_batch_job_whose_task_failed_is_broken_with_its_exit_code() -> None:
     cluster = recorded("batch-failed")
     verdict = BatchCompleted(cluster.job).verdict(cluster)
-    assert verdict == broken("0 of 1 allocations", end="is failed: task echo: Terminated: Exit Code: 1")
+    assert verdict == broken("0 of 1 allocations", "is failed: task echo: Terminated: Exit Code: 1\n", "(attempts = 0)")
 
 
 @pytest.mark.parametrize("agents", [("consul", "nomad"), ("nomad",)])

@@ -98,7 +98,9 @@ def test_a_service_that_nomad_has_registered_itself_is_judged_by_nomads_checks(g
     assert ServiceHealthy(service, 2).verdict(gone) == Ok(f"2 instances of {service} pass")
     assert ServiceHealthy(service, 3).verdict(gone) == Pending(f"service {service}: 2 instances, on i-7, i-7")
     assert ServiceResolves(service).verdict(gone) == Ok(f"service {service} resolves on 3 servers")
-    assert ServiceGone(service).verdict(gone) == Pending(f"service {service} is still on i-7, i-7")
+    assert ServiceGone(service).verdict(gone) == pending(
+        start=f"service {service} is still on i-7, i-7\n", end="a0, a1"
+    )
 
 
 def test_a_service_is_not_gone_while_nomad_or_a_client_does_not_answer(gone: RecordedCluster) -> None:
@@ -115,8 +117,25 @@ def test_a_native_service_whose_check_fails_is_told(gone: RecordedCluster) -> No
     said = f"service {service}: i-7: check 'alive' is failure: it says <no>"
     assert ServiceHealthy(service, 2).verdict(gone) == Pending(said)
     assert ServiceResolves(service).verdict(gone) == Pending(
-        "Nomad gives ports [24000, 24001], the instances have [24000]"
+        "Nomad gives ports [24000, 24001], the instances have [24000]\n    i-7: check 'alive' is failure: it says <no>"
     )
+
+
+@pytest.mark.parametrize(
+    ("code", "output", "said"),
+    [
+        (404, "", "HTTP 404 Not Found"),
+        (503, "no database\n", "HTTP 503 Service Unavailable: no database"),
+        (599, "", "HTTP 599"),
+        (404, "404 page not found", "404 page not found"),
+        (None, "nomad: connection refused", "nomad: connection refused"),
+    ],
+)
+def test_a_check_of_nomad_shows_its_status(gone: RecordedCluster, code: int | None, output: str, said: str) -> None:
+    service = native(gone, "failure")
+    check = {"Check": "alive", "Service": service, "Status": "failure", "Output": output, "StatusCode": code}
+    gone.with_answer("nomad", "/v1/client/allocation/a0/checks", {"c1": check})
+    assert ServiceHealthy(service, 1).verdict(gone) == pending(end=f"check 'alive' is failure: {said}")
 
 
 @pytest.mark.parametrize(

@@ -26,6 +26,7 @@ from nomad_testkit.checks.own_instances import unless
 from nomad_testkit.checks.service_jobs import ServiceJob
 from nomad_testkit.cluster.answers import Unanswered
 from nomad_testkit.cluster.check import NotLookedAt
+from nomad_testkit.cluster.freshness import Settling
 from nomad_testkit.cluster.leaders_view import leader_named_by
 from nomad_testkit.cluster.log_lines import messages
 from nomad_testkit.errors import AgentApiError
@@ -126,10 +127,12 @@ def test_nomads_service_is_found_under_another_name(fake: Any) -> None:
     assert len(view.answers[0].value) == 1
 
 
-def test_an_objection_outweighs_a_pass_and_only_a_certain_one_a_wait() -> None:
+def test_an_objection_outweighs_a_pass_and_stands_beside_a_symptom() -> None:
     doubt, defect, wait = Pending("it is not ours"), Broken("its job is dead"), Pending("it starts")
     assert unless(Ok(""), [None, doubt]) == doubt
-    assert (unless(wait, [doubt]), unless(wait, [doubt, defect])) == (wait, defect)
+    assert unless(wait, [doubt]) == Pending("it is not ours; it starts")
+    assert unless(wait, [doubt, defect]) == Broken("its job is dead\n    it starts")
+    assert unless(wait, [Settling("its results are old")]) == wait
 
 
 @pytest.mark.parametrize(

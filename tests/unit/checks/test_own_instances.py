@@ -382,3 +382,17 @@ def test_the_wait_for_an_action_is_no_part_of_within_but_that_for_a_fault_is(
 def test_a_wait_for_evidence_has_an_end(world: World) -> None:
     with deadlines_within(0), pytest.raises(CheckFailed, match="old"):
         require(world.cluster, Scripted([Settling("old", seconds=9.0)]))
+
+
+@pytest.mark.parametrize("status", ["failed", "complete"])
+def test_an_instance_of_an_allocation_that_has_ended_by_itself_is_named(world: World, status: str) -> None:
+    world.add("new")
+    world.add("old", ClientStatus=status)
+    assert world.look("new", "old", count=1)[1] == pending(f"old on i-1 is {status}", end="and still registered")
+
+
+def test_an_instance_of_an_allocation_that_nomad_has_forgotten_is_named(world: World) -> None:
+    world.add("old")
+    assert world.look("old")[1] is None
+    world.allocations.clear()
+    assert world.look("old")[1] == pending("the allocation old of shop is gone, and still registered")
