@@ -14,6 +14,7 @@ from nomad_testkit.checks import BootstrapExpectAgrees, Check, ConsulAgents, Lea
 from nomad_testkit.checks.diagnosis import diagnosis
 from nomad_testkit.checks.per_agent import all_of, servers_of
 from nomad_testkit.cluster.arrivals import UserDataGrace
+from nomad_testkit.cluster.auto_join import AutoJoinWatch
 from nomad_testkit.cluster.check import Verdict, brief, explained
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.groups import LaunchFailures, group_names, named, why_terminated, with_names
@@ -34,7 +35,7 @@ from nomad_testkit.provision.base import Provisioner
 from nomad_testkit.targets.aws.errors import AWS_ERRORS, probe_aws
 from nomad_testkit.targets.base import Target, as_target, find_instances, is_real_account
 from nomad_testkit.targets.network import Instance
-from nomad_testkit.wait import Broken, Ok, Pending, either, wait_until
+from nomad_testkit.wait import Broken, Ok, Pending, either, led_by, wait_until
 
 HOSTS_UP, CONSUL_LEADER, NOMAD_LEADER, CLIENTS_READY = "hosts up", "Consul leader", "Nomad leader", "clients ready"
 LEADERS: Mapping[AgentName, str] = {"consul": CONSUL_LEADER, "nomad": NOMAD_LEADER}
@@ -204,6 +205,7 @@ class Readiness:
     ) -> T:
         """Wait for a probe while no host fails. Raise BrokenError or WaitTimeout, with the logs of the stuck hosts."""
         user_data = WaitingUserData(self.deadline.clock)
+        auto_join = AutoJoinWatch(self.target, self.deadline.clock)
 
         def look() -> Ok[T] | Pending | Broken:
             broken = self.watch.broken
@@ -218,8 +220,11 @@ class Readiness:
             if not isinstance(answer, Pending):
                 return answer
             names = self._names()
-            user_data.look(self._late_ones(names), now=self.deadline.passed)
-            seen = with_names(_with_clause(answer.seen, user_data.seen), names)
+            late = self._late_ones(names)
+            user_data.look(late, now=self.deadline.passed)
+            if name != HOSTS_UP:  # until then, the instances with the tag may not exist yet
+                auto_join.look([host for _, host in late], self._hosts, now=self.deadline.passed)
+            seen = with_names(_with_clause(led_by(auto_join.seen, answer).seen, user_data.seen), names)
             self.boot.waits(name, seen)
             return replace(answer, seen=seen)
 

@@ -9,6 +9,7 @@ from nomad_testkit.agents.agent import AgentName, healthy_drivers
 from nomad_testkit.checks import Check, ClusterView, Verdict, ask_every
 from nomad_testkit.checks.per_agent import agents_of, all_of, servers_of
 from nomad_testkit.cluster.arrivals import UserDataGrace, without_ssh
+from nomad_testkit.cluster.auto_join import AutoJoinWatch
 from nomad_testkit.cluster.check import explained, verdicts
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.delivery import deliver
@@ -25,7 +26,7 @@ from nomad_testkit.operations.equipment import equipped
 from nomad_testkit.operations.health import server_checks
 from nomad_testkit.targets.aws.errors import probe_aws
 from nomad_testkit.targets.base import as_target
-from nomad_testkit.wait import Deadline, Ok, Pending, wait_until
+from nomad_testkit.wait import Deadline, Ok, Pending, led_by, wait_until
 
 DRIVER_MISSING = "driver-missing"
 """The kind of cause if a new client is ready, but without a driver that jobs use."""
@@ -163,12 +164,17 @@ class Joining:
     def wait(self, what: str, probe: Callable[[], Verdict], *, interval: float = _INTERVAL) -> None:
         """Wait until `probe` returns Ok, but not once a host has failed. Raises DeployError with the cause."""
         obstacles = JoinObstacles(self._cluster, what, lambda: self._deadline.clock() / self._slowness)
+        auto_join = AutoJoinWatch(as_target(self._cluster.target), self._deadline.clock)
 
         def look() -> Verdict:
             up = [host for host in self.hosts if self._watch.is_up(host)]
             if (broken := self._watch.broken) is not None:
                 return broken
-            return obstacles.applied_to(probe_aws(probe), up)
+            verdict = obstacles.applied_to(probe_aws(probe), up)
+            if not isinstance(verdict, Pending):
+                return verdict
+            auto_join.look(up, self._cluster.hosts)
+            return led_by(auto_join.seen, verdict)
 
         try:
             wait_until(what, look, deadline=self._deadline, interval=interval)

@@ -13,7 +13,7 @@ from botocore.exceptions import ConnectionClosedError, NoCredentialsError
 from support.eventually import eventually
 from support.fakes.faulty_api import REFUSED, THROTTLED, refusal
 
-from nomad_testkit.cluster import host_watch, waiting_user_data
+from nomad_testkit.cluster import auto_join, host_watch, waiting_user_data
 from nomad_testkit.cluster.state import joined_consul, ready_in_nomad
 from nomad_testkit.cluster.timeline import CONSUL_JOINED, NOMAD_READY
 from nomad_testkit.deployment import readiness
@@ -231,7 +231,7 @@ def test_another_server_is_asked_where_one_does_not_answer(monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize(("clause", "last"), [("it waits in `x`", "it waits in `x`, after"), ("", "; consul logs: no")])
-def test_a_wait_shows_the_user_data_from_its_first_line_to_its_error(fake: Any, clause: str, last: str) -> None:
+def test_a_wait_shows_its_causes_from_its_first_line_to_its_error(fake: Any, clause: str, last: str) -> None:
     now, lines, seen = 0.0, list[str](), f"no leader{', not yet' * 30}"
 
     def probe() -> Pending:
@@ -241,6 +241,7 @@ def test_a_wait_shows_the_user_data_from_its_first_line_to_its_error(fake: Any, 
 
     fake(readiness, stuck_hosts=lambda *_: "", own_error=lambda _: "consul logs: no")
     fake(waiting_user_data, describe=lambda _: [clause])
+    fake(auto_join, empty_lookups=lambda *_: ["no instance has its tag"])
     instance = Instance("i-1", "servers", "running", "172.31.0.4", "", "us-east-1a", "ami-1")
     boot = Boot("a cluster", Deadline.after(20, clock=lambda: now), say=lines.append)
     wait_for = Readiness(provisioner(MagicMock(), lambda: [instance]), boot, Roles(), host_of)
@@ -250,5 +251,7 @@ def test_a_wait_shows_the_user_data_from_its_first_line_to_its_error(fake: Any, 
     with pytest.raises(WaitTimeout) as caught:
         wait_for.phase("Consul leader", probe)
     assert lines[0].endswith(f"{seen}; on servers-0, {clause}" if clause else seen)
+    assert f"s more: no instance has its tag; {seen}" in lines[0]
+    assert caught.value.cause.startswith("Consul leader: no instance has its tag; ")
     assert last in caught.value.cause
     assert ("consul logs" in caught.value.cause) == (not clause)

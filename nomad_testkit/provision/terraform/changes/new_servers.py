@@ -10,6 +10,7 @@ from functools import partial
 from nomad_testkit.agents.agent import AgentName
 from nomad_testkit.checks.per_agent import servers_of
 from nomad_testkit.cluster.agent_logs import last_messages
+from nomad_testkit.cluster.auto_join import empty_lookups
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.cluster.host_watch import USER_DATA_UNIT
@@ -104,6 +105,7 @@ def explain(cluster: Cluster, outsider: Outsider, members: Sequence[Host]) -> Ex
     host, agent = outsider.host, outsider.agent
     refusals = {member.name: errors for member in members if (errors := _errors_about(host, member, agent))}
     clauses = [f"the new server {host.name} never became a member of {agent.title()} in {outsider.seconds:.0f} s"]
+    clauses += empty_lookups(host, as_target(cluster.target), cluster.hosts)
     for name, errors in list(refusals.items())[:1]:
         clauses.append(f"{agent.title()} on {name} logs about it: {errors[0]}")
     clauses += _own_state(host, agent, members)

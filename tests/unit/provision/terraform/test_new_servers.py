@@ -29,7 +29,7 @@ class Rollout:
         self.watched = new_servers.NewServers(self.cluster, [self.servers[0].instance_id], self.clock)
         fake(new_servers, last_messages=lambda one, agent: self.logs.get((one.name, agent), []))
         fake(new_servers, stuck_hosts=lambda hosts, _: f"\n{hosts[0][0]} says", as_target=stub())
-        fake(new_servers, describe=lambda _: ["it waits in `a`"])
+        fake(new_servers, describe=lambda _: ["it waits in `a`"], empty_lookups=lambda *_: [])
         fake(settling, diagnosis=lambda _: "", step=stub())
 
     def _server(self, number: int) -> Any:
