@@ -1,7 +1,7 @@
 """One look at one host: everything that a record has of it, but for the audit."""
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
@@ -10,6 +10,7 @@ from typing import Any
 from nomad_testkit.agents.configuration import read_files
 from nomad_testkit.baseline import wording
 from nomad_testkit.baseline.record import (
+    AT_TIMES,
     CONFIG,
     ERRORS,
     FIREWALL,
@@ -94,14 +95,14 @@ def look_at(cluster: Cluster, host: Host, probes: Mapping[str, str], since: floa
     return look
 
 
-def metrics_of(host: Host, agent: AgentName) -> tuple[str, Facts] | str:
+def metrics_of(host: Host, agent: AgentName, probes: Collection[str] = ()) -> tuple[str, Facts] | str:
     """Return when an agent's last whole interval of metrics began, and its gauges; or why they cannot be read."""
     try:
         with closing(host.connect_through_shell(agent)) as client:
             answer = client.get("/v1/metrics" if agent == "nomad" else "/v1/agent/metrics")
     except (AgentApiError, HostError, NeedsAccess) as error:
         return _why(error, host)
-    return str(answer.get("Timestamp")), agents.gauges(answer, general_for(host))
+    return str(answer.get("Timestamp")), agents.gauges(answer, general_for(host), probes)
 
 
 def _why(error: Exception, host: Host) -> str:
@@ -119,6 +120,18 @@ def _through_api(look: Look, cluster: Cluster, host: Host, agent: AgentName) -> 
     if agent == "nomad" and (node_id := (answer.get("stats") or {}).get("client", {}).get("node_id")):
         node = cluster.nomad.node(node_id)
         look.sections[NODE] = {**agents.node(node, general), **_writers_of_volumes(host, node)}
+        _doubt_what_tasks_cause(look, cluster.nomad.get(f"/v1/node/{node_id}/allocations") or ())
+
+
+def _doubt_what_tasks_cause(look: Look, allocations: Sequence[Mapping[str, Any]]) -> None:
+    """Mark the facts that a host may only have because the scheduler has put a task there."""
+    # A program such as nginx overwrites the variables by which the script knows a task, and a runtime may hold a port.
+    ports = {f"{protocol} {port}" for port in agents.ports_of_tasks(allocations) for protocol in ("tcp", "udp")}
+    # A database takes its directory for itself.
+    writers = {f"host_volume.{wording.safe_key(name)} writers" for name in agents.volumes_of_tasks(allocations)}
+    for section, keys in ((PORTS, ports), (NODE, writers)):
+        if facts := look.sections.get(section):
+            look.sections[section] = {key: AT_TIMES if key in keys else value for key, value in facts.items()}
 
 
 def _writers_of_volumes(host: Host, node: Mapping[str, Any]) -> Facts:
@@ -158,7 +171,7 @@ def _through_shell(look: Look, cluster: Cluster, host: Host, probes: Mapping[str
         if journal := from_journal(output.get(f"journal {unit.name}", "")):
             look.last_lines[unit.name] = redact(journal[-1].text)
             if unit.name.endswith(".service"):
-                look.logs[general(unit.name)] = logs.program_kinds(journal, since, general)
+                look.logs[general(unit.name)] = logs.program_kinds(journal, since, general, unit.name)
     printed = messages((0.0, line) for line in output["user-data"].splitlines())
     look.logs[USER_DATA] = logs.program_kinds(printed, since, general)
 

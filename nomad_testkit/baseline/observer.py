@@ -160,20 +160,23 @@ class Observer:
         with ThreadPoolExecutor(_THREADS, thread_name_prefix="nomad-testkit-baseline") as pool:
             list(pool.map(do, self._hosts))
 
-    def _look_at(self, host: Host) -> None:
-        running = {
+    def _probes_on(self, host: Host) -> dict[str, str]:
+        """Return the allocation of each driver's running probe."""
+        return {
             task.probe.driver: task.outcome.value
             for task in self._probes
             if task.host == host and isinstance(task.outcome, Ok)
         }
+
+    def _look_at(self, host: Host) -> None:
         looks = self._looks[host]
         since = next((look.clock for look in looks if look.clock), None)
-        looks.append(look_at(self._cluster, host, running, since))
+        looks.append(look_at(self._cluster, host, self._probes_on(host), since))
         self._read_metrics(host)
 
     def _read_metrics(self, host: Host) -> None:
         for agent in agents_of(self._cluster, host):
-            found = metrics_of(host, agent)
+            found = metrics_of(host, agent, self._probes_on(host).values())
             if isinstance(found, str):
                 self._unread[host, agent] = found
             else:

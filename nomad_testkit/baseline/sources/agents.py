@@ -1,7 +1,7 @@
 """An agent's effective configuration and metrics, and a Nomad client's node, from their APIs."""
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from nomad_testkit.agents.agent import AgentName
@@ -137,7 +137,29 @@ def static_volumes(answer: Mapping[str, Any]) -> dict[str, Any]:
     return {name: volume for name, volume in (answer.get("HostVolumes") or {}).items() if not volume.get("ID")}
 
 
-def gauges(answer: Mapping[str, Any], general: General) -> Facts:
-    """Return the names of the gauges of GET /v1/metrics. Counters and timers exist only after an event."""
-    names = [safe_key(general(gauge["Name"])) for gauge in answer.get("Gauges") or ()]
+def gauges(answer: Mapping[str, Any], general: General, probes: Collection[str] = ()) -> Facts:
+    """Return the names of the gauges of GET /v1/metrics. Counters and timers exist only after an event.
+
+    Those of a task count only for the allocations of `probes`: the scheduler chooses the host of any other.
+    """
+    own = [gauge for gauge in answer.get("Gauges") or () if _allocation_of(gauge) in ("", *probes)]
+    names = [safe_key(general(gauge["Name"])) for gauge in own]
     return {name: True for name in names if not _OF_ACTIVITY.search(name)}
+
+
+def _allocation_of(gauge: Mapping[str, Any]) -> str:
+    return str((gauge.get("Labels") or {}).get("alloc_id", ""))
+
+
+def ports_of_tasks(allocations: Sequence[Mapping[str, Any]]) -> set[int]:
+    """Return the ports that a node has given to its live allocations, from GET /v1/node/:id/allocations."""
+    live = [one for one in allocations if one["ClientStatus"] in ("pending", "running")]
+    shared = [(one.get("AllocatedResources") or {}).get("Shared") or {} for one in live]
+    return {port["Value"] for resources in shared for port in resources.get("Ports") or ()}
+
+
+def volumes_of_tasks(allocations: Sequence[Mapping[str, Any]]) -> set[str]:
+    """Name the host volumes that a node's allocations may have written to."""
+    groups = [group for one in allocations for group in one["Job"]["TaskGroups"] if group["Name"] == one["TaskGroup"]]
+    volumes = [volume for group in groups for volume in (group.get("Volumes") or {}).values()]
+    return {volume["Source"] for volume in volumes if not volume.get("ReadOnly")}

@@ -40,7 +40,7 @@ _OF_NO_USE = re.compile(
 _ONLY_A_NAME = re.compile(r"\s*([#;]|(Description|Documentation|SyslogIdentifier|Alias|Unit)\s*=)")
 _FIRST_RANDOM_PORT = 32768
 _OF_A_SESSION = re.compile(r"(user|user-runtime-dir|ssh|sshd|getty|serial-getty|systemd-coredump)@.*|run-.*")
-_OF_TASKS = re.compile(r"\bdev (nomad|veth|br-|cni)")
+_OF_TASKS = re.compile(r"\bdev (nomad|veth|br-|cni|podman|cali)")
 """Links that exist only once a task has needed them."""
 
 

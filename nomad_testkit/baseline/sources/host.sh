@@ -109,6 +109,7 @@ section user-data; tail -c 65536 /var/log/cloud-init-output.log
 if listeners=$(ss -Hltunp); then
   section ports; echo "$listeners"
   section tasks; grep -lz '^NOMAD_ALLOC_ID=' /proc/[0-9]*/environ | cut -d / -f 3
+  grep -lE '/nomad(\.slice)?/(.*/)?[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\.' /proc/[0-9]*/cgroup | cut -d / -f 3
   section ephemeral; cat /proc/sys/net/ipv4/ip_local_port_range
 fi
 if routes=$(ip -4 route show table all); then

@@ -28,7 +28,11 @@ _OF_LOAD = re.compile(
     r"|(read|write) (tcp|udp) \S+ i/o timeout|\bEOF\b"
 )
 """What agents repeat on a busy machine, or after a host has left. The checks of the cluster judge that."""
-_OF_A_REQUEST = re.compile(r"\b(alloc_id|eval_id|job_id|check|url|path=/v1)\b")
+_OF_A_REQUEST = re.compile(r"\b(alloc_id|eval_id|job_id|container_id|task_name|check|url|path=/v1)\b|\((view|runner)\)")
+"""What a task, its template or a caller has caused."""
+_RUNTIMES = ("docker.service", "containerd.service", "podman.service")
+_RUNTIME_STARTS = re.compile(r"(?i)\bstarting (up|containerd|docker)")
+_RUNTIME_HAS_STARTED = re.compile(r"API listen on|containerd successfully booted")
 _LEFT_OUT = re.compile(r"(?i)skip|ignor|fail|unable|cannot|could not|invalid|disabl|not (load|found|us)|blocked|denied")
 """How a warning says that something does not work."""
 _FIELDS = re.compile(r":? [\w.-]+=.*")
@@ -74,8 +78,10 @@ def agent_kinds(messages: Sequence[Message], since: float, general: General) -> 
     return kinds
 
 
-def program_kinds(messages: Sequence[Message], since: float, general: General) -> list[Kind]:
+def program_kinds(messages: Sequence[Message], since: float, general: General, unit: str = "") -> list[Kind]:
     """List the errors of another program. Nothing is known about its text, so a checksum stands for it."""
+    if unit in _RUNTIMES:
+        messages = _before_any_container(messages)
     grouped: dict[str, list[Message]] = {}
     for message in messages:
         if message.level >= Level.ERROR and not _is_chatter(message.text):
@@ -90,6 +96,15 @@ def program_kinds(messages: Sequence[Message], since: float, general: General) -
         )
         for name, alike in grouped.items()
     ]
+
+
+def _before_any_container(messages: Sequence[Message]) -> Sequence[Message]:
+    """Return the start of a runtime's log. The rest is about the containers of this host, or is their own output."""
+    started = [at for at, one in enumerate(messages) if _RUNTIME_HAS_STARTED.search(one.text)]
+    if started:
+        return messages[: started[0]]
+    # Either it has failed to start, or the log no longer goes back that far.
+    return messages if any(_RUNTIME_STARTS.search(one.text) for one in messages) else ()
 
 
 def _is_chatter(text: str) -> bool:

@@ -54,13 +54,21 @@ NODE = {"HostVolumes": {"db": {"Path": "/srv/db"}}, "NodeResources": {"NodeNetwo
 
 @pytest.fixture
 def looked(fake: Any) -> Any:
-    def looked(*, without: str = "", answer: Any = SELF, log: str = "==> Starting Nomad agent", **more: str) -> Look:
+    def looked(
+        *,
+        without: str = "",
+        answer: Any = SELF,
+        log: str = "==> Starting Nomad agent",
+        allocations: Any = (),
+        **more: str,
+    ) -> Look:
         text = "".join(f"\036{name}\n{text}\n" for name, text in (OUTPUT | more).items() if name != without)
         running = {"nomad": Agent("nomad", pid=7, unit="nomad.service"), "consul": Agent("consul")}
         run = stub(side_effect=shell({"section clock": text, "stat -L": "0:root:0:root:777"}))
         client = host(run=run, known_agents=running, discover=lambda: running)
         client.connect_through_shell.return_value.agent.side_effect = [answer]
         cluster = cluster_of([], [client], **{"nomad.node.return_value": NODE, "target.region": "eu-west-1"})
+        cluster.nomad.get.return_value = allocations
         fake(look, read_files=lambda *_: {}, logged=lambda *_: messages([(900.0, log)]))
         found = look.look_at(cluster, client, {"exec": "a1"}, None)
         assert "ec2.eu-west-1.amazonaws.com consul.service.consul" in run.call_args_list[0].args[0]
@@ -242,6 +250,52 @@ def test_a_unit_that_is_down_once_is_watched() -> None:
 def test_the_wait_for_metrics_ends_with_the_wanted_interval(watch: Any, fake: Any) -> None:
     watching = watch(Look())
     published = {one: iter(["12:00", "12:10", "12:20"]) for one in (CLIENT, OTHER)}
-    fake(observer, metrics_of=lambda one, _: (next(published[one]), {}))
+    fake(observer, metrics_of=lambda one, *_: (next(published[one]), {}))
     watching._await_metrics(Deadline.after(60), dict.fromkeys(watching._intervals, 2))
     assert list(watching._intervals[CLIENT, "nomad"]) == ["12:00", "12:10"]
+
+
+@pytest.mark.parametrize(
+    ("status", "volume", "doubted"),
+    [
+        ("running", {"Source": "db"}, {"tcp 80", "host_volume.db writers"}),
+        ("complete", {"Source": "db"}, {"host_volume.db writers"}),
+        ("running", {"Source": "db", "ReadOnly": True}, {"tcp 80"}),
+    ],
+)
+def test_a_tasks_port_and_volume_are_no_facts_of_its_host(looked: Any, status: str, volume: Any, doubted: Any) -> None:
+    job = {"TaskGroups": [{"Name": "web", "Volumes": {"data": volume}}]}
+    resources = {"Shared": {"Ports": [{"Label": "http", "Value": 80}]}}
+    allocation = {"ClientStatus": status, "TaskGroup": "web", "Job": job, "AllocatedResources": resources}
+    found = looked(allocations=[allocation], ports="tcp LISTEN 0 128 *:4646 *:*\ntcp LISTEN 0 128 *:80 *:*")
+    facts = {**found.sections["ports"], **found.sections["node"]}
+    assert {key for key, value in facts.items() if value == AT_TIMES} == doubted
+
+
+@pytest.mark.parametrize(("probes", "of_tasks"), [((), []), (("a1",), ["nomad.client.allocs.memory.rss"])])
+def test_only_a_probes_gauges_are_facts_of_its_host(probes: tuple[str, ...], of_tasks: list[str]) -> None:
+    gauges = [
+        {"Name": "nomad.client.allocations.running", "Labels": {"node_id": "n1"}},
+        {"Name": "nomad.client.allocs.memory.rss", "Labels": {"alloc_id": "a1"}},
+        {"Name": "nomad.client.allocs.memory.cache", "Labels": {"alloc_id": "of-a-job"}},
+    ]
+    assert list(agents.gauges({"Gauges": gauges}, str, probes)) == ["nomad.client.allocations.running", *of_tasks]
+
+
+@pytest.mark.parametrize(
+    ("lines", "kept"),
+    [
+        (["Starting up", "cannot load a plugin", "API listen on /run/docker.sock", "failed to delete a task"], 1),
+        (["Starting docker.service", "cannot load a plugin"], 1),
+        (["failed to delete a task"], 0),
+    ],
+)
+def test_what_a_runtime_logs_about_containers_is_no_fact_of_its_host(looked: Any, lines: list[str], kept: int) -> None:
+    journal = "\n".join(f"990.0 web dockerd[8]: {line}" for line in lines)
+    found = looked(units=f"Id=docker.service\n{RUNNING}", **{"journal docker.service": journal})
+    assert [kind.example for kind in found.logs["docker.service"]] == ["cannot load a plugin"] * kept
+
+
+def test_a_link_that_a_task_has_needed_has_no_route_of_its_host() -> None:
+    lines = ["default via 172.31.0.1 dev eth0", "10.88.0.0/16 dev podman0 proto kernel", "172.26.64.0/20 dev nomad"]
+    assert routes({"routes": "\n".join(lines)}, "172.31.0.5") == {"default": "eth0"}
