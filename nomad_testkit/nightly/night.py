@@ -74,6 +74,8 @@ class ExampleRun:
     """The base's tests of such modules."""
     inherited: Failures = field(default_factory=dict)
     """The failures that are not the candidate's fault."""
+    repeated_for: str = ""
+    """The failure for which a review has looked at its base's rollout."""
     why_not_repeated: str = ""
     """Why a review does not know whether its base has the failures of the rollout too."""
     clusters: Clusters | None = None

@@ -32,6 +32,8 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
         yield redact(
             f"the base may fail too: the rollout could not be repeated on it, since {example.why_not_repeated}"
         )
+    elif example.repeated_for and not causes:
+        yield "the rollout has failed, so it was repeated on the base, which does not fail in that way"
     if left := left_to_night(example):
         why = "the hosts get nothing new" if set(left) - {"build", "ami"} else "the template's inputs are the same"
         yield f"left to the night: {', '.join(left)}, since {why}"

@@ -240,7 +240,8 @@ class ReviewMode(Mode):
             if any(test.reporter for test in example.report.tests):  # without a cluster, the review is red anyway
                 if not example.planned[1].versions:  # an invalid configuration is bad input, as in a night
                     validated(*example.planned, self.screen.detail)
-            elif rollout_failures(example):
+            elif failures := rollout_failures(example):
+                example.repeated_for = failures[0].subject
                 of_base = self._base_rollout(example)
                 known = example.inherited = dict(example.inherited)
                 for id, values in of_base.failures.items():
@@ -265,10 +266,11 @@ class ReviewMode(Mode):
             BaseRollouts(self.nights.versions.folder / "rollouts", [identity, amis]),
             route_of(example.report),
         )
+        why = f"to see whether the branch is the cause of the failure of {example.repeated_for}"
         if rollout := stored.find(example.name, route):
-            self.screen.step("base", "reusing the result of its rollout, to see whether the branch is the cause")
+            self.screen.step("base", f"reusing the result of its rollout, {why}")
             return rollout
-        self.screen.step("base", "repeating the rollout on it, to see whether the branch is the cause")
+        self.screen.step("base", f"repeating the rollout on it, {why}")
         with self._reading():
             repetition = Repetition(example.name, route, self.night.scratch() / "rollout.json")
             rollout = repeat_rollout(review, first, self._check_out(start.commit), amis, repetition, self.screen)

@@ -376,6 +376,7 @@ def test_a_failed_rollout_is_tried_once_on_the_base_with_its_own_files(sessions,
     lines = screen()
     assert (sessions.versions[3:], sessions.told.route, sessions.told.is_review) == (["third"], {}, True)
     assert ("the base fails too: it is long" in lines, "may fail" in lines) == (exits == 0, False)
+    assert ("the rollout has failed, so it was repeated on the base" in lines) == (exits == 1)
 
 
 def test_a_base_that_takes_another_route_may_fail_too(sessions):
