@@ -73,13 +73,27 @@ def not_compared(repository: Repository) -> Iterator[str]:
     variables = {name for part in reaches for name in _variables(repository, part)}
     variables |= {name for name, setting in VARIABLES.items() if setting.name in _OF_WORKFLOWS} & os.environ.keys()
     kinds = {
-        "ignored by git": {name for name in names - outside if not LITTER.search(name)},
-        "outside the repository": outside,
+        "ignored by git": {name for name in names - outside if not LITTER.search(name)} | _dotenv_files(repository),
+        "outside the repository": outside | _libraries(repository.project),
         "from the environment": variables,
     }
     for kind, names in kinds.items():
         if names:
             yield f"{listed(sorted(names), 200)} ({kind}); the base gets today's"
+
+
+def _dotenv_files(repository: Repository) -> set[str]:
+    """Name the files that `load_dotenv()` may read. It searches upwards from the module that calls it."""
+    project, top = repository.project, repository.top
+    starts = [path.absolute() for path in (*project.conftests, *project.plugins, *project.settings.tests)]
+    folders = {folder for path in starts for folder in (path, *path.parents) if folder.is_relative_to(top)}
+    names = {os.path.relpath(folder / ".env", top) for folder in folders if (folder / ".env").is_file()}
+    return {name for name in names if name not in repository.tracked}
+
+
+def _libraries(project: Project) -> set[str]:
+    has_own_code = project.conftests or project.plugins or project.settings.tests
+    return {"the installed libraries that your tests import"} if has_own_code else set()
 
 
 def _variables(repository: Repository, part: str) -> list[str]:

@@ -275,3 +275,12 @@ def test_a_script_that_was_not_read_may_name_any_document(monkeypatch):
     on_main({"a.sh": "", "b.sh": ""})
     save({"README.md": ""})
     assert changed() == ALL
+
+
+def test_a_dotenv_file_and_the_libraries_of_own_code_are_named():
+    on_main({".gitignore": ".env", "conftest.py": "import os"})
+    save({".env": "SIZE=1"})
+    assert change().not_compared == [
+        ".env (ignored by git); the base gets today's",
+        "the installed libraries that your tests import (outside the repository); the base gets today's",
+    ]
