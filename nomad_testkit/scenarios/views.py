@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 
+from nomad_testkit.baseline.difference import Difference
 from nomad_testkit.baseline.look import general_for
 from nomad_testkit.baseline.merging import written_on
 from nomad_testkit.baseline.record import CLOUD, CONFIGURATION, FILES, Group, Record
@@ -21,7 +22,7 @@ from nomad_testkit.errors import HostError, NeedsAccess, headline
 from nomad_testkit.files.scripts import sections
 from nomad_testkit.provision.terraform.rendered.deployment import Rendered, rendered
 from nomad_testkit.redaction import LEAST, redact, remember
-from nomad_testkit.results.result import CHECK, WARNED, Result
+from nomad_testkit.results.result import Result
 from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.basics.leaks import secrets_of_agents
 from nomad_testkit.targets.base import Target, as_target
@@ -64,10 +65,25 @@ def views_of(cluster: Cluster, record: Record) -> Views:
     return {**views, FILES: files}
 
 
-def leak_warnings(views: Mapping[str, Mapping[str, Group]]) -> list[Result]:
-    """Return a warning for each secret in a boot log: a first night has nothing to compare them with."""
-    leaks = {leak for group in views[FILES].values() for leak in group.sections.get(LEAKS, ())}
-    return [Result(CHECK, leak, WARNED, f"found {leak}; do not trace or print it") for leak in sorted(leaks)]
+def standing_leaks(views: Mapping[str, Mapping[str, Group]], differences: Sequence[Difference]) -> list[Result]:
+    """Return a failure for each secret in a boot log that is no regression: a baseline does not excuse it.
+
+    It has the id and the values of that regression, so that one acceptance covers both.
+    """
+    new = {(one.group, one.key) for one in differences if one.section == LEAKS and one.is_loss}
+    remedy = "Do not trace or print it, as `set -x` does in user data."
+    return [
+        replace(
+            Difference(name, LEAKS, leak, None, True, is_loss=True).result(),
+            cause=f"found {leak} on {name}",
+            remedy=remedy,
+            is_loss=False,
+            differences=(),
+        )
+        for name, group in sorted(views.get(FILES, {}).items())
+        for leak in sorted(group.sections.get(LEAKS, ()))
+        if (name, leak) not in new
+    ]
 
 
 def _of_resources(run: Run, target: Target, roles: Mapping[str, tuple[str, ...]], deployment: Rendered | None) -> Views:

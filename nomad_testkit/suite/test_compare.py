@@ -20,6 +20,7 @@ from nomad_testkit.baseline.host_news import LEFT, differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import JOB_SPECS, Record, recorded_name
 from nomad_testkit.baseline.record_files import write_record
+from nomad_testkit.errors import CheckFailed
 from nomad_testkit.plugin.baseline_hooks import (
     NOT_COMPARED,
     STOPPED_WATCHING,
@@ -34,11 +35,12 @@ from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import note_results, usable_settings
 from nomad_testkit.plugin.teardowns import spare_teardown
 from nomad_testkit.provision.terraform.hosts.identities import identities_of
+from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.scenarios.glance import Glance
 from nomad_testkit.scenarios.jobs.misfits import declared_example
 from nomad_testkit.scenarios.jobs.selection import checksums_of
 from nomad_testkit.scenarios.jobs.view import job_view, without_stand_ins
-from nomad_testkit.scenarios.views import leak_warnings, views_of
+from nomad_testkit.scenarios.views import standing_leaks, views_of
 from nomad_testkit.suite.own_jobs import all_jobs
 
 if TYPE_CHECKING:
@@ -78,11 +80,15 @@ def test_nothing_is_lost(
     record, found = _with_jobs(nomad_cluster, nomad_settings, earlier, record, found)
     if file := new_baseline_of(request.config):
         write_record(record, file)
-    note_results(request.node, [one.result() for one in found.differences])
+    leaks = standing_leaks(record.views, found.differences)
+    note_results(request.node, [*(one.result() for one in found.differences), *leaks])
     tell(request.node, "changed", lines(found.others))
     tell(request.node, NOT_COMPARED, found.not_compared)
     tell(request.node, "accepted loss", lines([loss for loss in found.losses if is_intended(loss)]))
     require_no_loss([loss for loss in found.losses if not is_intended(loss)], "the baseline")
+    if leaks := [leak for leak in leaks if not is_accepted(request.node, leak)]:
+        message = [*(leak.cause for leak in leaks), f"remedy: {leaks[0].remedy}"]
+        raise with_results(CheckFailed("\n".join(message)), leaks)
 
 
 def _of_hosts(
@@ -107,8 +113,6 @@ def _of_hosts(
     else:
         record = replace(record, views=glance.views or views_of(cluster, record))
         found = compare(earlier, record) if earlier else Comparison()
-    if not (earlier and earlier.views):
-        note_results(request.node, leak_warnings(record.views))
     if may_leave(request.config) and earlier and not differences_reach_hosts(earlier, record, found.differences):
         leave(request.config, "basics", "boot", "reboot")
     return record, found

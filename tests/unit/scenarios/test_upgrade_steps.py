@@ -4,16 +4,20 @@ tests/hosts/terraform takes real ones.
 """
 
 from contextlib import nullcontext
+from operator import attrgetter
 from typing import Any
 
 import pytest
 from support.detectors.case import cluster_of, host, repairs, stub
 
+from nomad_testkit.baseline.comparison import compare
+from nomad_testkit.baseline.record import FILES, Group, Record
 from nomad_testkit.errors import TerraformError
 from nomad_testkit.scenarios import sizes, views
 from nomad_testkit.scenarios.reboot import hosts
 from nomad_testkit.scenarios.rollout import change, extra_hosts, upgrade
 from nomad_testkit.scenarios.rollout.upgrade import Upgrade
+from nomad_testkit.scenarios.views import standing_leaks
 from nomad_testkit.wait import Ok, Pending
 
 
@@ -176,3 +180,15 @@ def test_a_secret_in_a_boots_output_is_a_leak(fake: Any, log: str, console: str,
     client.run.return_value.stdout = ""
     with pytest.raises(views.HostError, match="needs root"):
         list(views._leaks(cluster, client, {"a": "b"}))
+
+
+def test_a_secret_in_a_boot_log_fails_with_any_baseline_and_needs_one_acceptance() -> None:
+    def record(*leaks: str) -> Record:
+        return Record({}, views={FILES: {"servers": Group({"leaks": dict.fromkeys(leaks, True)})}})
+
+    clean, leaking = record(), record("the secret of consul.token in the console")
+    (regression,) = compare(clean, leaking).losses
+    assert standing_leaks(clean.views, []) == standing_leaks(leaking.views, [regression]) == []
+    (standing,) = standing_leaks(leaking.views, compare(leaking, leaking).differences)
+    assert (standing.outcome, standing.is_loss) == ("failed", False)
+    assert (standing.id, standing.values, standing.hosts) == attrgetter("id", "values", "hosts")(regression.result())
