@@ -27,7 +27,6 @@ lazy from nomad_testkit.onboarding.repository.settings import RepositorySettings
 lazy from nomad_testkit.onboarding.scaffolding import adopt, new_ini, scaffold
 lazy from nomad_testkit.onboarding.source_settings import choose_sources
 lazy from nomad_testkit.onboarding.value_settings import choose_values
-lazy from nomad_testkit.onboarding.waiver_settings import choose_waivers
 lazy from nomad_testkit.onboarding.workflows import is_set_up
 lazy from nomad_testkit.provision.terraform.example import TerraformExample
 
@@ -57,11 +56,10 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
 
     If FOLDER has Terraform or Packer files for AWS and --example is not given, the command writes a pytest.ini that
     points to them, values for their required variables, a workflow that runs `nomad-testkit nightly`, and one that runs
-    `nomad-testkit review` on pull or merge requests. It waives Packer's key and the machine id if the template leaves
-    them in the AMI. It runs `packer validate` and a `tofu plan` against the embedded EC2 if this machine can, and adds
-    the settings that these call for. It then lists the obstacles to the first night that need your decision, with the
-    lines to paste. Run it again to see those that remain, or to add a missing review. Obstacles do not change the exit
-    code.
+    `nomad-testkit review` on pull or merge requests. It runs `packer validate` and a `tofu plan` against the embedded
+    EC2 if this machine can, and adds the settings that these call for. It then lists the obstacles to the first night
+    that need your decision, with the lines to paste. Run it again to see those that remain, or to add a missing review.
+    Obstacles do not change the exit code.
 
     If FOLDER has job files and no hosts on AWS, it writes the same settings and workflows, and declares the clients
     that the jobs ask for in my-cluster/example.toml. It downloads Nomad to parse them, unless this machine has it.
@@ -88,7 +86,6 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
             _choose_workspace(found, root / found.example)
         choose_sources(found)
         _find_architecture(found)
-        choose_waivers(found)
         choose_values(found)  # last: the settings cannot be read until the files that it names are written
     review = None
     if found:

@@ -11,15 +11,18 @@ from nomad_testkit.amis.packer.outline import Build
 from nomad_testkit.amis.sources import is_known
 from nomad_testkit.audit.waivers import is_waived, parse_waivers
 from nomad_testkit.downloads.source_images.mapping import line_for, source_lines
-from nomad_testkit.errors import SettingsError
+from nomad_testkit.errors import SettingsError, UsageError
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
 from nomad_testkit.onboarding.repository.commands import commands_of, files_in, without_comments
 from nomad_testkit.onboarding.repository.reading import ReadTemplate
+from nomad_testkit.results.acceptances import utc_today
+from nomad_testkit.results.accepted_file import accepted_file, read_accepted
+from nomad_testkit.results.result import FINDING, id_of
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import WAIVERS
 
 _NO_AGENT = "ami-no-agent"
-FOUND = {
+_FOUND = {
     PACKER_KEY: "Packer's temporary SSH key stays authorized",
     MACHINE_ID: "all hosts get the same machine id",
     _NO_AGENT: "no provisioner installs Nomad or Consul",
@@ -59,26 +62,27 @@ def check_images(review: Review, builds: Sequence[tuple[ReadTemplate, Build]], s
     rules = dict.fromkeys(rule for rule, _ in places)
     if _NO_AGENT in rules:
         remedies.append(Remedy("add a provisioner that installs an agent"))
+    remedies.append(Remedy("or run the night all the same, and then `nomad-testkit accept` what it has found"))
     waivers = waiver_lines(Defect(rule, "").finding() for rule in rules)
     remedies.append(review.setting(WAIVERS, *waivers, action="or, to waive these rules, {}"))
-    listed = "".join(f"\n- {rule}: {FOUND[rule]}" for rule in rules)
+    listed = "".join(f"\n- {rule}: {_FOUND[rule]}" for rule in rules)
     templates = " and of ".join(dict.fromkeys(review.path(template) for _, template in places))
     review.add("ami-suite", f"the AMI of {templates} will fail its tests, so no rollout will run:{listed}", *remedies)
 
 
 def _predicted(review: Review, read: ReadTemplate, build: Build, settings: Settings) -> list[str]:
-    """List the rules that the AMI of a build will break, unless they are waived."""
+    """List the rules that the AMI of a build will break, unless they are waived or accepted."""
     if read.outline.unread:
         return []
     texts = list(commands_of(read, build))
     commands = without_comments(texts)
     _check_egress(review, commands, settings, is_bundled="host_scripts" in read.outline.defaults)
-    rules = list(left_behind(read, build))
+    rules = list(_left_behind(read, build))
     if None not in texts and _starts_plain(read, build, settings) and not _may_install_agent(read, build, commands):
         rules.append(_NO_AGENT)
-    rules = [rule for rule in rules if not _is_waived(review, rule)]
+    rules = [rule for rule in rules if not (_is_waived(review, rule) or _is_accepted(review, rule))]
     if rules and None in texts:
-        template, found = review.path(read.outline.argument), " and ".join(FOUND[rule] for rule in rules)
+        template, found = review.path(read.outline.argument), " and ".join(_FOUND[rule] for rule in rules)
         review.note(f"{template} runs a script that cannot be read; unless it cleans up, {found}, and the night fails")
         return []
     return rules
@@ -111,7 +115,7 @@ def _may_install_agent(read: ReadTemplate, build: Build, commands: str) -> bool:
     return _MAY_INSTALL.search("\n".join(texts)) is not None
 
 
-def left_behind(read: ReadTemplate, build: Build) -> Iterator[str]:
+def _left_behind(read: ReadTemplate, build: Build) -> Iterator[str]:
     """Yield the rules about Packer's key and the machine id, unless a command that can be read takes care of them."""
     commands = without_comments(commands_of(read, build))
     if read.outline.unread or _SEAL in commands:
@@ -142,4 +146,11 @@ def _is_waived(review: Review, rule: str) -> bool:
         with suppress(SettingsError):  # of another rule, or listed as an obstacle
             if is_waived(parse_waivers([line], [rule], WAIVERS), rule, "", {}):
                 return True
+    return False
+
+
+def _is_accepted(review: Review, rule: str) -> bool:
+    with suppress(UsageError):  # the night reports a damaged file
+        entries = [one for one in read_accepted(accepted_file(review.root)) if not one.is_expired(utc_today())]
+        return any(one.id == id_of(FINDING, rule) for one in entries)
     return False

@@ -19,7 +19,6 @@ from support.labs.plain_agents import programs
 from support.labs.tutorial import with_opentofu
 from support.labs.workflows import commands, load
 
-from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.provision.terraform.tool import tool_at_hand
@@ -53,7 +52,8 @@ build {
     inline = [
       "test -n '${var.environment}'",
       "sudo install /tmp/nomad /usr/local/bin",
-      "sudo rm /tmp/nomad /etc/ssh/ssh_host_*",
+      "sudo rm -f /tmp/nomad /etc/ssh/ssh_host_* /home/admin/.ssh/authorized_keys /root/.ssh/authorized_keys",
+      "sudo truncate --size 0 /etc/machine-id",
     ]
   }
 }
@@ -87,7 +87,7 @@ resource "aws_instance" "nomad_client" {
 
 
 def write_template(repository: Path, first: str, second: str) -> None:
-    """Write two builds that need a variable, their own directory and an AMI of AWS, and that do not clean up."""
+    """Write two builds that need a variable, their own directory and an AMI of AWS."""
     sources = SOURCE.replace("NAME", first) + SOURCE.replace("NAME", second)
     write(repository, **{"packer/nomad.pkr.hcl": sources + BUILD.replace("FIRST", first).replace("SECOND", second)})
     (repository / "packer/files").mkdir()
@@ -116,8 +116,6 @@ def test_gitlabs_night_builds_and_passes_an_ami(tmp_path: Path) -> None:
     verdict = json.loads((repository / "nomad-artifacts/night.json").read_text())
     assert verdict["releasable"]
     assert "by the line ami-0123456789abcdef0 of nomad_sources" in str(verdict["substitutions"])
-    waived = (repository / "nomad-artifacts/pytest.log").read_text().partition("waived findings")[2]
-    assert (MACHINE_ID in waived, PACKER_KEY in waived) == (True, True)
     assert (tmp_path / "platform.nomad-testkit/state/images" / verdict["ami"]).is_dir()
     assert list(home.rglob("nomad-testkit")) == []
 

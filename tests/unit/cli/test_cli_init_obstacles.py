@@ -12,7 +12,10 @@ from support.pasting import paste
 
 from nomad_testkit import programs
 from nomad_testkit.amis.build import default_template
-from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY
+from nomad_testkit.amis.inspection.defects import MACHINE_ID, PACKER_KEY, Defect
+from nomad_testkit.audit import Report
+from nomad_testkit.audit.result import apply_waivers
+from nomad_testkit.baseline.sources.findings import finding_result
 from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.errors import Requirement
 from nomad_testkit.examples.example import Example
@@ -21,6 +24,9 @@ from nomad_testkit.onboarding.obstacles.night import missing_programs
 from nomad_testkit.provision.terraform.settings import with_region
 from nomad_testkit.provision.terraform.validation import Validation
 from nomad_testkit.redaction import HIDDEN
+from nomad_testkit.results.acceptances import Accepted
+from nomad_testkit.results.accepted_file import accepted_file, add_accepted
+from nomad_testkit.results.result import FAILED
 from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
 
@@ -315,7 +321,7 @@ def test_all_are_listed_at_once_and_again_without_writing(root: Path, monkeypatc
         'variable "b_token" {}\nresource "vault_token" "a" {}\ndata "aws_kms_alias" "a" { name = "alias/a" }'
     )
     first = init(files)
-    expected = "packer-variables packer-paths terraform-variables outside machine"
+    expected = "packer-variables packer-paths ami-suite terraform-variables outside machine"
     assert kinds(first) == expected.split()
     before = {path: path.stat().st_mtime_ns for path in root.rglob("*")}
     again = init({})
@@ -324,15 +330,18 @@ def test_all_are_listed_at_once_and_again_without_writing(root: Path, monkeypatc
 
 
 @pytest.mark.parametrize(
-    ("source", "steps", "waived"),
+    ("source", "steps", "left"),
     [(DEBIAN, "", [PACKER_KEY, MACHINE_ID]), (DEBIAN, RESETS, [PACKER_KEY]), (CLEARS, RESETS, [])],
     ids=["stock", "half sealed", "sealed"],
 )
-def test_a_first_init_waives_what_the_template_leaves(source: str, steps: str, waived: list[str]) -> None:
+def test_what_a_template_leaves_is_an_obstacle_until_it_is_accepted(source: str, steps: str, left: list[str]) -> None:
     answer = init(template(shell("true") + steps, source, 'variable "name" {}', clean=False))
-    lines = IniFiles.find(Path.cwd()).get("nomad_audit_waivers")[0]
-    assert ([line.partition(":")[0] for line in lines], answer["obstacles"]) == (waived, [])
-    assert (CLEARS in Path("pytest.ini").read_text(), "waives" in str(answer["notes"])) == (bool(waived),) * 2
+    assert "nomad_audit_waivers" not in Path("pytest.ini").read_text()
+    assert [rule for rule in (PACKER_KEY, MACHINE_ID) if rule in str(answer["obstacles"])] == left
+    report = Report(tuple(Defect(rule, "").finding() for rule in left))
+    found = [finding_result(one, FAILED) for one in apply_waivers(report, (), {}).entries()]
+    add_accepted(accepted_file(Path.cwd()), [Accepted(one.id, ("a",), "Known.", None, one.subject) for one in found])
+    assert init({})["obstacles"] == []
 
 
 def test_it_asks_about_hosts_without_a_clear_role() -> None:
