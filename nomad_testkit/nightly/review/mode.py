@@ -159,24 +159,33 @@ class ReviewMode(Mode):
         self.screen.step("base", f"testing {self._base} first, since no night or review here has")
         shared = first.candidate.amis if first.planned[1].recipes and TEMPLATE not in review.change.parts else {}
         self._try_base(shared or amis_for(review.change.of_base, self._versions()))
-        if review.version is None:  # a download or an election may fail once
+        if review.version is None and not self._missing_inputs():  # a download or an election may fail once
             self.screen.step("base", f"trying it again, since it has failed: {review.no_version}")
             self._try_base(shared)
 
     def _try_base(self, amis: Mapping[str, str]) -> None:
         review, self._has_tested_base = self._review, True
-        review.no_version = run_base_night(review, self.night.first, self._check_out(), amis, self.screen)
+        checkout = self._check_out()
+        if missing := self._missing_inputs():  # its failures would excuse the branch's, and its record hide regressions
+            review.no_version = missing
+            return
+        review.no_version = run_base_night(review, self.night.first, checkout, amis, self.screen)
         review.version = tested_version(review.change.of_base, self._versions())
 
     def _check_out(self, commit: str = "") -> Path:
         """Write the base, or another commit, into a new directory."""
         commit, has_settings = commit or self._base.commit, self._review.change.base_has_settings
-        top = self._repository.check_out(commit, self.night.scratch(), has_own_settings=has_settings)
-        for name, why in self._repository.unavailable.items():
-            warning = f"the base is tested without the content of {name}: {why}"
-            if warning not in self.night.warnings:
-                self.night.warnings.append(warning)
-        return top
+        return self._repository.check_out(commit, self.night.scratch(), has_own_settings=has_settings)
+
+    def _missing_inputs(self) -> str:
+        """Describe the inputs that a checkout of the base is missing; empty if it is whole."""
+        unavailable = self._repository.unavailable
+        return "; ".join(f"the content of {name} is missing: {why}" for name, why in unavailable.items())
+
+    def _untestable(self, what: str, why: str) -> Result:
+        cause = f"{what}, since {self._base} cannot be tested: {why}"
+        remedy = "Accept this if the branch is meant to repair it."
+        return Result(STEP, "the base", FAILED, cause, remedy, (f"{self._base.commit[:12]} cannot be tested",))
 
     def start(self, example: ExampleRun) -> Revision:
         """Return the base, whose failures the example inherits."""
@@ -205,14 +214,14 @@ class ReviewMode(Mode):
             elif has_same_amis:
                 amis = {}  # there is nothing to roll out
         baseline = Baseline(file, suites_in(findings.record))
-        return Revision(amis, folder, "base", self._base.commit, self._base.commit[:7], baseline=baseline)
+        missing = self._missing_inputs() if folder else ""
+        gaps = [self._untestable("the upgrade does not start from the base as it is", missing)] if missing else []
+        return Revision(amis, folder, "base", self._base.commit, self._base.commit[:7], baseline=baseline, gaps=gaps)
 
     def _untested_base(self, example: ExampleRun) -> Revision:
         """Return the base's configuration alone: with the branch's AMIs, it can still be planned and compared."""
         (project, plan), base, why = example.planned, self._base, self._review.no_version
-        cause = f"nothing was compared with the base's own cluster, since {base} cannot be tested: {why}"
-        remedy = "Accept this if the branch is meant to repair it."
-        gap = Result(STEP, "the base", FAILED, cause, remedy, (f"{base.commit[:12]} cannot be tested",))
+        gap = self._untestable("nothing was compared with the base's own cluster", why)
         folder = None
         if example.candidate.configuration and plan.example:
             with self._reading():

@@ -578,7 +578,8 @@ def test_an_invalid_configuration_is_bad_input_as_in_a_night(nights, monkeypatch
     review({"infra/dead": ""}, exits=2)
 
 
-def test_the_base_is_decrypted_and_a_missing_input_is_named(sessions):
+@pytest.mark.parametrize("is_input", [False, True])
+def test_the_base_is_decrypted_and_a_missing_input_is_red(sessions, is_input):
     pointer = "version https://git-lfs.github.com/spec/v1\noid sha256:{}\nsize 1\n".format("a" * 64)
     encrypt_in_git(Path(), "boot.sh")
     Path("infra/.gitattributes").write_text("*.bin filter=lfs\n")
@@ -586,14 +587,15 @@ def test_the_base_is_decrypted_and_a_missing_input_is_named(sessions):
         {
             "pytest.ini": f"{INI}nomad_review_ignore = app\n",
             "infra/boot.sh": "swordfish",
-            "infra/a.bin": pointer,
+            "infra/a.bin": pointer if is_input else "old",
             "app/.gitattributes": "*.bin filter=lfs",
             "app/b.bin": pointer,
         }
     )
-    verdict = str(review({"infra/boot.sh": "marlin", "infra/a.bin": "new", "app/b.bin": "new"}))
+    verdict = review({"infra/boot.sh": "marlin", "infra/a.bin": "new", "app/b.bin": "new"}, exits=int(is_input))
     assert sessions.versions == ["swordfish", "marlin"]
-    assert ("without the content of infra/a.bin" in verdict, "app/b.bin" in verdict) == (True, False)
+    assert ("the content of infra/a.bin is missing" in str(verdict["failures"])) == is_input
+    assert "app/b.bin" not in str(verdict)
     assert not [file for file in Path("state").rglob("*") if file.is_file() and b"swordfish" in file.read_bytes()]
 
 
