@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import copy_context
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any, overload
 
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
@@ -96,7 +96,7 @@ def either[T](problem: Pending | Broken | None, otherwise: T) -> Pending | Broke
     return otherwise if problem is None else problem
 
 
-def led_by[V: (Pending, Broken)](cause: str, symptom: V) -> V:
+def led_by[V: Pending | Broken](cause: str, symptom: V) -> V:
     """Put a cause, if there is one, before what an answer says.
 
     >>> led_by("its check fails", Pending("it is not healthy"))
@@ -105,15 +105,14 @@ def led_by[V: (Pending, Broken)](cause: str, symptom: V) -> V:
     return _reworded(symptom, lambda text: f"{cause}; {text}") if cause else symptom
 
 
-def with_lines[V: (Pending, Broken)](answer: V, lines: Iterable[str], *, separator: str = "\n    ") -> V:
+def with_lines[V: Pending | Broken](answer: V, lines: Iterable[str], *, separator: str = "\n    ") -> V:
     """Add lines below what an answer says. Acceptances hold only its first line."""
     return _reworded(answer, lambda text: separator.join([text, *lines]))
 
 
-def _reworded[V: (Pending, Broken)](answer: V, change: Callable[[str], str]) -> V:
-    if isinstance(answer, Broken):
-        return replace(answer, reason=change(answer.reason))
-    return replace(answer, seen=change(answer.seen))
+def _reworded[V: Pending | Broken](answer: V, change: Callable[[str], str]) -> V:
+    name = "reason" if isinstance(answer, Broken) else "seen"
+    return copy.replace(answer, **{name: change(getattr(answer, name))})
 
 
 def causes_in(answers: Iterable[Pending | Broken]) -> tuple[Cause, ...]:

@@ -302,7 +302,7 @@ def _judge(view: JobView, goal: Goal) -> Verdict:
     return Ok("; ".join([summary, *_remarks(view.answers[0].value)]))
 
 
-def with_causes[V: (Pending, Broken)](verdict: V, view: JobView) -> V:
+def with_causes[V: Pending | Broken](verdict: V, view: JobView) -> V:
     """Put the failing checks before a symptom, and add whether Nomad replaces the allocations that have ended."""
     return with_lines(led_by(view.failing_checks, verdict), replacement_lines(view.answers[0].value))
 
