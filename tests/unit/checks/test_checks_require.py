@@ -91,3 +91,12 @@ def test_all_hosts_that_do_not_answer_are_named() -> None:
         "i-0a000000000000002 (172.31.32.12): nomad at http://x answered 500: No cluster leader; "
         "i-0a000000000000003 (172.31.48.13): nomad at http://x answered 500: No cluster leader"
     )
+
+
+def test_the_first_line_of_a_wait_names_every_failing_check() -> None:
+    checks = [Scripted(name, [Pending(f"{name} fails\n    since")]) for name in ("web", "api")]
+    lines: list[str] = []
+    with pytest.raises(CheckFailed):
+        require(recorded("healthy"), *checks, within=0, on_pending=lines.append)
+    first, *further = lines[0].splitlines()
+    assert ("web fails" in first, "api fails" in first, further) == (True, True, ["    since"] * 2)
