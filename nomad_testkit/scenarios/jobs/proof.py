@@ -311,10 +311,11 @@ class _Prover:
             return Ok(True)
         if end_of_wait.passed:
             return Ok(False)
+        seen = f"{len(waiting)} of {len(self.proofs)} are not judged yet; {_brief(waiting)}"
         if self._next_progress.passed:
             self._next_progress = Deadline.after(PROGRESS)
-            logger.info("jobs: waiting for %d of %d; %s", len(waiting), len(self.proofs), _brief(waiting[0]))
-        return Pending(f"{len(waiting)} of {len(self.proofs)} are not judged yet")
+            logger.info("jobs: %s", seen)
+        return Pending(seen)
 
     def _look_at(self, proofs: Sequence[Proof]) -> None:
         down = [proof for proof in proofs if not proof.has_come_up]
@@ -335,5 +336,7 @@ class _Prover:
         return [proof for proof in proofs if (proof.job.namespace, proof.job.id) not in queued]
 
 
-def _brief(proof: Proof) -> str:
+def _brief(waiting: Sequence[Proof]) -> str:
+    """Describe one of the awaited jobs: one that is down, rather than one that only has to settle."""
+    proof = min(waiting, key=lambda proof: (proof.outcome is _UNSEEN, proof.has_come_up))
     return redact(f"{proof.job.id}: {proof.outcome.seen}").partition("\n")[0]
