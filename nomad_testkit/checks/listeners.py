@@ -35,9 +35,17 @@ def why_refused(cluster: ClusterView, nomad: NomadClient, alloc_id: str) -> str:
         if host and host.has_ssh and host in own_hosts(cluster):
             if _lost_network(host, group, alloc_id):
                 return _LOST_NETWORK
-            table = host.run(shlex.join(["sh", "-c", script(__file__, "listening.sh"), alloc_id]), sudo=True).stdout
-            return "; ".join(on_loopback_only(ports_of(alloc), table))
+            return "; ".join(on_loopback_only(ports_of(alloc), _listening(host, alloc_id, "tcp")))
     return ""
+
+
+def listens_for_udp(host: Host, alloc_id: str, port: int) -> bool:
+    """Return whether an allocation has a UDP socket on a port, as its tasks number it. Raises HostError."""
+    return any(int(line.partition(":")[2], 16) == port for line in _listening(host, alloc_id, "udp").split())
+
+
+def _listening(host: Host, alloc_id: str, protocol: str) -> str:
+    return host.run(shlex.join(["sh", "-c", script(__file__, "listening.sh"), alloc_id, protocol]), sudo=True).stdout
 
 
 def _lost_network(host: Host, group: Json, alloc_id: str) -> bool:

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from fnmatch import fnmatchcase
 from typing import Any
 
 _REFERENCE = re.compile(r"\$\{([\w.-]+)\}")
@@ -23,6 +24,15 @@ def group_services(spec: Mapping[str, Any], group: Mapping[str, Any]) -> Iterato
         for service in (task or group).get("Services") or ():
             name = str(service.get("Name") or ("${BASE}" if task else "${JOB}-${TASKGROUP}"))
             yield interpolated(interpolated(name, parts), _environment(spec, group, task or {})), service
+
+
+def may_be_named(written: str, name: str) -> bool:
+    """Return whether a service can get a name, once a client has filled in the references that are left in it.
+
+    >>> may_be_named("db-${NOMAD_ALLOC_INDEX}", "db-0")
+    True
+    """
+    return fnmatchcase(name, _REFERENCE.sub("*", written))
 
 
 def _environment(spec: Mapping[str, Any], group: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, str]:

@@ -145,6 +145,24 @@ def fallen(before: Mapping[str, Answers], after: Mapping[str, Answers]) -> Itera
             yield f"{name} answered {old.shown()} before, and now gets {new.errors[0]}"
 
 
+def only_errors(pages: Mapping[str, Answers], listeners: Sequence[Listener]) -> list[str]:
+    """Describe each registered service that has answered every request with a server error."""
+    found = {}
+    for listener in (listener for listener in listeners if listener.must_serve):
+        own = {name: answers for name, answers in pages.items() if answers.place in listener.names}
+        statuses = [status for answers in own.values() for status in answers.statuses]
+        if statuses and all(map(_is_broken, statuses)):
+            name, answers = next(iter(own.items()))
+            found[listener.names[0]] = f"{listener.names[0]} only answers {answers.shown()}, as to {name}"
+    return list(found.values())
+
+
+def _is_broken(status: int) -> bool:
+    """A server that takes no GET, or another version of HTTP, says so with a 5xx too."""
+    unsupported = (HTTPStatus.NOT_IMPLEMENTED, HTTPStatus.HTTP_VERSION_NOT_SUPPORTED)
+    return status >= HTTPStatus.INTERNAL_SERVER_ERROR and status not in unsupported
+
+
 def changed_bodies(before: Mapping[str, Answers], after: Mapping[str, Answers]) -> Iterator[str]:
     """Describe each page whose body was the same in two requests, and is another one now."""
     for name, old in before.items():

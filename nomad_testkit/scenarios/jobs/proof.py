@@ -224,7 +224,7 @@ class Proof:
         else:
             earlier = {}
             answers, is_final = self._first_answers(calls, now)
-        if shortfall := shortfalls.judge_pages(earlier, answers):
+        if shortfall := shortfalls.judge_pages(earlier, answers, calls):
             return shortfall
         shortest_run = None if self._shortest_run == math.inf else self._shortest_run
         seen = Working(state, instances, calls, answers, earlier, self._window, self._crashes.count, shortest_run)

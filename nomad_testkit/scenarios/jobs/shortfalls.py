@@ -148,9 +148,12 @@ def judge_ports(calls: Calls) -> Shortfall | None:
     return Shortfall("; ".join(calls.defects[:2]), is_up=True, is_stuck=calls.has_cause, extent=len(calls.defects))
 
 
-def judge_pages(before: Mapping[str, pages.Answers], now: Mapping[str, pages.Answers]) -> Shortfall | None:
-    """Require that the pages which responded before a change still do."""
-    fallen = list(pages.fallen(before, now))
-    if not fallen:
-        return None
-    return Shortfall("; ".join(fallen[:2]), is_up=True, is_stuck=True)
+def judge_pages(
+    before: Mapping[str, pages.Answers], now: Mapping[str, pages.Answers], calls: Calls
+) -> Shortfall | None:
+    """Require that the pages which responded before a change still do, and that no service answers only errors."""
+    if fallen := list(pages.fallen(before, now)):
+        return Shortfall("; ".join(fallen[:2]), is_up=True, is_stuck=True)
+    if broken := pages.only_errors(now, calls.listeners):  # it may be warming up, so it gets all the time to start
+        return Shortfall("; ".join(broken[:2]), is_up=True, extent=len(broken))
+    return None

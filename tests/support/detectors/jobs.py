@@ -93,6 +93,7 @@ class Watched:
         self.facts: dict[str, Any] = {"allocations": [ALLOC], "verdict": Ok("it runs"), "state": {}, "check": "passing"}
         self.facts |= {"others": 0, "own": 0, "rule": "", "knows_rules": True, "address": "172.31.0.5", "callers": 1}
         self.facts |= {"page": Response(200, b"up"), "healthy": None, "output": "", "busy": "", "gone": (), "meta": {}}
+        self.facts |= {"udp": "", "root": None, "refusal": "it listens only on 127.0.0.1"}
         self._lacks, self.now = lacks, 1000.0
         job = stub(id="web", spec=SPEC | {"Type": kind}, services=["web"])
         job.nomad.get = lambda _: {"DeploymentStatus": {"Healthy": self.facts["healthy"]}}
@@ -102,7 +103,7 @@ class Watched:
     def look(self, after: float = 0, **changes: Any) -> Watched:
         self.now += after
         facts = self.facts = self.facts | changes
-        home = host(run=shell({"": facts["own"]}), addresses={"172.31.0.5"})
+        home = host(run=shell({"udp": facts["udp"], "": facts["own"]}), addresses={"172.31.0.5"})
         callers = [host("servers-0", run=shell({"": facts["others"]}))] * facts["callers"]
         self.proof.cluster = cluster_of(callers, [home], self._lacks)
         state = replace(JobState("running", tuple(facts["allocations"]), clients=({"ID": "n1"},)), **facts["state"])
@@ -110,9 +111,9 @@ class Watched:
         instance = ServiceInstance("n1", facts["address"], 25000, (), service="web", allocation=ALLOC.id, checks=checks)
         instances = [instance] if facts["check"] is not None else []
         rules = stub(known=facts["knows_rules"], obstacle=lambda *_: facts["rule"])
-        port = stub(address=facts["address"], number=25000, label="http")
+        port = stub(address=facts["address"], number=25000, label="http", to=0)
         observed = stub(side_effect=facts.get("error"), return_value=state)
-        refused = {"why_refused": lambda *_: "it listens only on 127.0.0.1"}
+        refused = {"why_refused": lambda *_: facts["refusal"]}
         index = stub(**{"of.return_value.find.return_value": home})
         with (
             patch.multiple(proofs, explained_state=observed, judge_state=lambda *_, **__: facts["verdict"]),
@@ -120,7 +121,7 @@ class Watched:
             patch.multiple(calls, host_of=lambda *_: home, ports_of=lambda _: [port], **refused),
             patch.multiple(placement, host_of=lambda *_: home, gone_ids=lambda _: facts["gone"], HostIndex=index),
             patch.multiple(placement, Listed=stub(), node_facts=lambda *_: {"meta.role"}),
-            patch.object(pages, "request", lambda *_, **__: facts["page"]),
+            patch.object(pages, "request", lambda *call, **_: (call[3].path == "/" and facts["root"]) or facts["page"]),
         ):
             self.proof.look(self.now, lambda: rules)
         return self
@@ -217,14 +218,32 @@ def ports_and_pages() -> Cases:
     yield cut_off.shows("a firewall", FAILS, "so see the hosts' firewalls", over_in=10)
     yield first("unknown rules", "and security groups", others=TIMED_OUT, knows_rules=False)
     yield first("a closed group", "is not reached: no rule", others=TIMED_OUT, rule="no rule admits it")
-    yield first("nothing listens", "(it listens only on 127.0.0.1)", others=REFUSED, own=REFUSED)
+    closed: Any = {"others": REFUSED, "own": REFUSED}
+    yield Watched().settled(**closed).shows("it listens on loopback", FAILS, "only on 127.0.0.1", over_in=10)
+    yield Watched().settled(**closed, refusal="").shows("nothing listens", FAILS, "on its registered port 25000")
+    for name, facts in {"alone": {"callers": 0}, "behind a closed group": {"rule": "no rule admits it"}}.items():
+        yield Watched().settled(**closed, **facts).shows(f"it is dead {name}", FAILS, "refuses", over_in=10)
+    yield first("it is for UDP", "Connection refused", **closed, udp="00000000:61A8")
+    other_port = Watched().settled(**closed, udp="00000000:0035")
+    yield other_port.shows("another port is for UDP", FAILS, "refuses connections", over_in=10)
+    for name, block in {
+        "of the mesh": {"Connect": {"SidecarService": {}}},
+        "a standby": {"OnUpdate": "ignore"},
+    }.items():
+        optional = Watched()
+        optional.proof.job.spec = SPEC | {"TaskGroups": [GROUP | {"Services": [SERVICE | block]}]}
+        yield optional.settled(**closed).shows(f"it is {name}", WORKS, "is not reached", over_in=0)
     yield first("on loopback", "is a loopback address", address="127.0.0.1")
     yield first("another address", "is no address of its host", address="10.9.9.9")
     yield first("a single host", "needs a second host", callers=0)
     yield first("no shell", "needs SSH", ["shell"])
     warming_up = Watched().settled(page=Response(503, b""))
-    yield warming_up.shows("it may warm up", WORKS, "GET /up at the port http of web answers 503")
-    yield warming_up.look(SETTLE).shows("it keeps its error", WORKS, over_in=0)
+    yield warming_up.look(SETTLE).shows("it keeps its error", FAILS, "the service web only answers 503")
+    yield warming_up.look(SETTLE, page=Response(200, b"")).shows("it has warmed up", WORKS, over_in=0)
+    rootless = Watched().settled(root=Response(500, b""))
+    yield rootless.shows("its root may warm up", WORKS, "GET / at the port http of web answers 500")
+    yield rootless.look(SETTLE).shows("only its root has an error", WORKS, over_in=0)
+    yield Watched().settled(page=Response(501, b"")).look(SETTLE).shows("it takes no GET", WORKS, over_in=0)
 
     yield again().shows("it works again", WORKS, over_in=0)
     yield again(others=TIMED_OUT, own=TIMED_OUT).shows("it may start slowly", FAILS, "does not respond to other hosts")
