@@ -116,7 +116,7 @@ class JobEvent:
     statuses: Mapping[str, int] = field(default_factory=dict)
     """The highest HTTP status of each of its pages, by the name of the request."""
     failures: tuple[str, ...] = ()
-    """How it has failed, without what differs between deployments."""
+    """How it has failed, or why it is not judged, without what differs between deployments."""
     reached: Mapping[str, bool] = field(default_factory=dict)
     """Whether other hosts reach each of its ports; empty after a change, which requires that itself."""
     extent: int = 1
@@ -125,6 +125,10 @@ class JobEvent:
     """The core of `cause`, if it has failed; also if that is not judged, since it may be the test's fault."""
     has_crashed: bool = False
     remedy: str = ""
+    is_excused: bool = False
+    """Whether it has failed, and is not judged since that may be the test's fault."""
+    unprovided: tuple[str, ...] = ()
+    """The keys, variables, secrets and services that it reads, and that nothing but a placeholder provides."""
 
     @property
     def is_judged(self) -> bool:

@@ -34,6 +34,8 @@ SUITES = "the suites"
 """The name of the group with the results of a night's tests, which belong to no host."""
 TIMERS, REACH = "timers", "reach"
 """Sections of that group: how each timer's service ends, and whether other hosts reach each port of a job."""
+UNPROVIDED = "unprovided"
+"""The section of that group with what the jobs read, and nothing provides. An older record does not have it."""
 SUCCEEDS, RUNS_ON, CANNOT_RUN = "succeeding", "still running", "unable to run"
 """How the facts of TIMERS begin, but for other failures."""
 CLOUD, FILES, CONFIGURATION = "what the cloud grants", "the team's files", "the configuration"
@@ -163,6 +165,11 @@ class Record:
     """By the names of the groups; releases up to 0.8 recorded none."""
     caveats: Sequence[str] = field(default=(), compare=False)
     """A checksum of each thing that its night has not tested."""
+
+    @property
+    def unprovided(self) -> Facts | None:
+        """What its jobs read, and nothing provided; None if that was not recorded."""
+        return self.groups[SUITES].sections.get(UNPROVIDED) if SUITES in self.groups else None
 
     def describe(self) -> dict[str, Any]:
         """Return it as JSON types, in an order that keeps the changes of its file small."""

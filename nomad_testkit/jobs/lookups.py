@@ -25,6 +25,9 @@ _COMMENT = re.compile(r"(?m)^\s*(#|//).*")
 _PLAIN_TAG = re.compile(r"[\w.${}-]+")
 """Any other tag configures a proxy, and may hold a secret."""
 _DATA_CALL = re.compile(r"""(?<![\w.$])(key|nomadVar|secret)\s+(?:["`]([^"`]+)["`](?=\s*[-|)}]))?""")
+_ANY_DATA_CALL = re.compile(
+    r"""(?<![\w.$])(key|nomadVar|secret)(?:OrDefault\s+["`]([^"`]+)["`]|(?:Exists)?\s+["`]([^"`]+)["`](?=\s*[-|)}]))"""
+)
 _KIND_OF_FUNCTION: Mapping[str, Kind] = {"key": "key", "nomadVar": "variable", "secret": "secret"}
 _DEPENDENCY = re.compile(r"\b(kv\.block|nomad\.var\.block|vault\.read)\(([^()@]+)(?:@[^()]*)?\)")
 """How Nomad's events name what a template waits for."""
@@ -62,7 +65,7 @@ def registrations_of(spec: Json) -> set[Service]:
     """Return each way in which a lookup finds one of a job's services."""
     found = set()
     for name, service in services_of(spec):
-        registries = [_in_nomad(spec) if provider_of(service) == "nomad" else CONSUL]
+        registries = [in_nomad(spec) if provider_of(service) == "nomad" else CONSUL]
         connect = service.get("Connect") or {}
         if connect.get("SidecarService") is not None:
             found.add(Service(f"{name}-sidecar-proxy", CONSUL))
@@ -76,7 +79,7 @@ def registrations_of(spec: Json) -> set[Service]:
 
 
 def _lookups(spec: Json) -> Iterator[Service]:
-    registries = {"service": CONSUL, "connect": MESH, "virtual": MESH, "nomadService": _in_nomad(spec)}
+    registries = {"service": CONSUL, "connect": MESH, "virtual": MESH, "nomadService": in_nomad(spec)}
     for task in _tasks(spec):
         settings = json.dumps([task.get(key) for key in ("Config", "Env", "Artifacts")])
         texts = [re.sub(r"\\[nt]", " ", settings)]
@@ -97,7 +100,8 @@ def _lookups(spec: Json) -> Iterator[Service]:
             yield from (Service(one["Name"], MESH) for one in listener.get("Services") or () if one["Name"] != "*")
 
 
-def _in_nomad(spec: Json) -> str:
+def in_nomad(spec: Json) -> str:
+    """Name Nomad's own registry of services for a job's namespace."""
     return f"Nomad's namespace {spec.get('Namespace') or 'default'}"
 
 
@@ -165,6 +169,13 @@ def data_read_by(spec: Json) -> list[Datum]:
         if not re.search(r"\b(keyExists|nomadVarExists)\b", actions):  # such a template may do without
             found += [(_KIND_OF_FUNCTION[name], path) for name, path in _DATA_CALL.findall(actions) if path]
     return list(dict.fromkeys(_datum(spec, kind, path) for kind, path in found))
+
+
+def data_named_by(spec: Json) -> list[Datum]:
+    """List what a job's templates read under a literal path, even if they can do without it."""
+    calls = [call for actions in _all_actions(spec) for call in _ANY_DATA_CALL.findall(actions)]
+    found = [_datum(spec, _KIND_OF_FUNCTION[name], with_default or path) for name, with_default, path in calls]
+    return list(dict.fromkeys(found))
 
 
 def templates_of(source: JobSource) -> Json:

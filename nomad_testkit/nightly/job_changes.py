@@ -1,6 +1,7 @@
 """Read a night's results together with the changes of its jobs, so that one edit is one change or one failure."""
 
-from collections.abc import Callable, Collection, Sequence
+import difflib
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -9,14 +10,18 @@ from nomad_testkit.baseline.record import JOB_SPECS, JOBS, NODE, REACH, SUITES, 
 from nomad_testkit.baseline.record_files import read_record
 from nomad_testkit.baseline.settings.echoes import stands_for
 from nomad_testkit.baseline.views.job_needs import asks_for
-from nomad_testkit.baseline.views.job_services import SERVICES, Jobs, dependents, unregistered
-from nomad_testkit.baseline.views.jobs import ADDRESS, THE_JOB, jobs_in, origin_of, section_of
+from nomad_testkit.baseline.views.job_services import SERVICES, Jobs, dependents, described, looked_up, unregistered
+from nomad_testkit.baseline.views.jobs import ADDRESS, THE_JOB, is_edited, jobs_in, origin_of, section_of
 from nomad_testkit.baseline.views.resources import RESOURCE
+from nomad_testkit.events import JobEvent
 from nomad_testkit.nightly.deleted_jobs import Deletions
 from nomad_testkit.provision.terraform.config.job_resources import stand_in_address
-from nomad_testkit.results.result import FAILED, JOB, PASSED, Result, id_of
+from nomad_testkit.results.result import FAILED, INPUT, JOB, PASSED, Result, id_of
 from nomad_testkit.scenarios.jobs.limits import MAX_KILL_TIMEOUT, OVER_LIMIT
 from nomad_testkit.words import short_list
+
+_TYPO = 0.9
+"""How alike two descriptions have to be. Any two of one kind share their first words."""
 
 
 @dataclass(frozen=True)
@@ -27,12 +32,38 @@ class JobChanges:
     new: Jobs | None
     nodes: Sequence[Facts] = ()
     """What the start's clients offered, for each group."""
+    edited_files: Collection[str] = ()
+    """The job files whose checksums are new. Only the records of a declared cluster have these."""
 
     @classmethod
     def between(cls, old: Path | None, new: Path) -> JobChanges:
         """Read two records. Raise UsageError."""
         before, now = (read_record(file) if file and file.exists() else Record({}) for file in (old, new))
-        return cls(jobs_in(before), jobs_in(now), [group.sections.get(NODE, {}) for group in before.groups.values()])
+        nodes = [group.sections.get(NODE, {}) for group in before.groups.values()]
+        earlier, checksums = _checksums(before), _checksums(now)
+        edited = {file for file in checksums if earlier and checksums[file] != earlier.get(file)}
+        return cls(jobs_in(before), jobs_in(now), nodes, edited)
+
+    def edited(self, rows: Sequence[JobEvent]) -> set[str]:
+        """Name those of tonight's jobs that are new or changed. Without a record of the start, all are new."""
+
+        def is_new_or_changed(row: JobEvent) -> bool:
+            old, new = ((jobs or {}).get(section_of(row.job)) for jobs in (self.old, self.new))
+            return old is None or row.file in self.edited_files or (new is not None and is_edited(old, new))
+
+        return {row.job for row in rows if is_new_or_changed(row)}
+
+    def new_inputs(self, rows: Sequence[JobEvent], unprovided_before: Collection[str] | None) -> list[Result]:
+        """Return a failure for each key, variable, secret or service that is newly read, and that nothing provides."""
+        if unprovided_before is None:
+            return []
+        # A service that was looked up already and is gone has its own failure.
+        known = {*unprovided_before, *map(described, looked_up(self.old or {}))}
+        readers: dict[str, list[str]] = {}
+        for row in rows:
+            for what in (what for what in row.unprovided if what not in known):
+                readers.setdefault(what, []).append(f"job {row.job}")
+        return [_new_input(what, jobs, known) for what, jobs in readers.items()]
 
     def deleted(self, commit: str, earlier: Sequence[Result], tonight: Sequence[Result]) -> list[str]:
         """Name the jobs that were deleted since a commit."""
@@ -107,6 +138,20 @@ class JobChanges:
             names = short_list(sorted({one.name for one in missing}), 2)
             sentence = f"no job registers the service {names} that {job} looks up; {sentence}"
         return replace(difference, sentence=sentence)
+
+
+def _checksums(record: Record) -> Mapping[str, str]:
+    group = record.views.get(JOB_SPECS, {}).get(JOB_SPECS)
+    return group.definitions if group else {}
+
+
+def _new_input(what: str, readers: Sequence[str], known: Collection[str]) -> Result:
+    verb = "reads" if len(readers) == 1 else "read"
+    cause = f"{short_list(readers, 3)} newly {verb} {what}, which nothing provides"
+    if close := difflib.get_close_matches(what, known, n=1, cutoff=_TYPO):
+        cause += f"; did you mean {close[0]}?"
+    remedy = "Correct the name. If production has it, accept this, or provide it with nomad_job_pre_script."
+    return Result(INPUT, what, FAILED, cause, remedy, ("nothing provides it",))
 
 
 def _differences(result: Result) -> list[Difference]:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from nomad_testkit.baseline.comparison import compare
-from nomad_testkit.baseline.record import CONFIG, FINDINGS, kind_of
+from nomad_testkit.baseline.record import CONFIG, FINDINGS, UNPROVIDED, kind_of
 from nomad_testkit.baseline.sources.agents import VERSION
 from nomad_testkit.bundled_suites import BOOT, ROLLOUT, UPGRADE
 from nomad_testkit.nightly.job_changes import JobChanges
@@ -31,6 +31,9 @@ def judge_example(example: ExampleRun) -> Verdict:
     results += _of_the_session(report)
     jobs = JobChanges.between(start.baseline.file, example.places.baseline)
     results += _of_the_baseline(example.places, start, report, jobs, has_newcomer=_has_newcomer(results))
+    results += jobs.new_inputs(report.jobs, start.baseline.suites.unprovided if start.baseline.suites else None)
+    # A review's base starts from nothing, and the branch would inherit these failures.
+    edited = set() if example.request.as_base else jobs.edited(report.jobs)
     deleted = jobs.deleted(start.commit, earlier, results)
     earlier = jobs.still_expected(earlier, [*deleted, *left_jobs(report)])
     results = jobs.with_removals(results, deleted)
@@ -43,11 +46,11 @@ def judge_example(example: ExampleRun) -> Verdict:
         # One acceptance covers all that only says again that the base cannot be deployed.
         gaps = tuple(one.id for one in start.gaps)
         results = [replace(one, follows=gaps) if one.kind == STEP and not one.is_fatal else one for one in results]
-    verdict = judge(report.planned, results, earlier, example.acceptances, utc_today())
+    verdict = judge(report.planned, results, earlier, example.acceptances, utc_today(), edited)
     # A new failure may have stopped the session, but a known one is no reason to leave tests out.
     has_finished = verdict.passed or report.outcome == "passed"
     if has_finished and example.request.base is not None and (lost := _deselected(example)):
-        verdict = judge(report.planned, [*results, *lost], earlier, example.acceptances, utc_today())
+        verdict = judge(report.planned, [*results, *lost], earlier, example.acceptances, utc_today(), edited)
     without_result = example.spared.keys() - {test.bundled_module for test in example.reused}
     left = {test.nodeid for test in report.tests if test.is_left or test.bundled_module in without_result}
     if left or left_jobs(report):  # an acceptance may be for one of them
@@ -100,7 +103,7 @@ def _of_the_baseline(
         has_run_all = report.outcome == "passed" and set(report.planned) <= {test.subject for test in report.tests}
         has_run_all &= not (left_suites(report) or left_jobs(report))
         for one in compare(start.baseline.suites, suite_record(report)).differences:
-            if one.new is not None or has_run_all:
+            if one.section != UNPROVIDED and (one.new is not None or has_run_all):
                 stays_a_warning = has_newcomer and one.section == FINDINGS and one.old is None
                 yield jobs.worded(replace(one, is_loss=one.is_loss and not stays_a_warning)).result()
 

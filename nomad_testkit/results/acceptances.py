@@ -8,7 +8,7 @@ from itertools import chain
 from pathlib import Path
 
 from nomad_testkit.results.coverage import Item
-from nomad_testkit.results.result import OF_THE_PLAN, ONCE, PASSED, Result, id_of
+from nomad_testkit.results.result import NOT_JUDGED, OF_THE_PLAN, ONCE, PASSED, Result, id_of
 
 _DESTRUCTION = re.compile(r"\bis (destroyed|replaced)\b")
 
@@ -111,6 +111,8 @@ class Matcher:
         if result.is_fatal:
             return
         yield [self._covering(result, Item(value)) for value in result.values]
+        if result.values and all(value.startswith(f"{NOT_JUDGED}: ") for value in result.values):
+            yield [self._covering(result, Item(NOT_JUDGED))]  # up to 0.10, the entry of a skipped job had no reason
         yield [self._inherited(result, Item(value)) for value in result.values_on_base]
         if not result.needs_items:
             yield [self._with_value(result, sentence) for sentence in result.sentences]

@@ -1,6 +1,7 @@
 """The results of checks, actions and jobs, from their events."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from nomad_testkit.events import CheckEvent, JobEvent
 from nomad_testkit.results.items import items_of_clauses
@@ -35,7 +36,8 @@ def of_job(event: JobEvent) -> list[Result]:
     verb = "now crashes" if event.has_crashed else "no longer works here"
     regression = _sentence(event, verb) if event.reason else ""
     if not event.change:
-        return [Result(JOB, event.job, outcome, cause, as_regression=regression)]
+        result = Result(JOB, event.job, outcome, cause, as_regression=regression)
+        return [_with_obstacle(result, event) if outcome == NOT_JUDGED else result]
     # A rollout begins on the old AMI, on which tonight's job need not work.
     has_no_start = event.change == "rollout" and event.before != "works"
     if has_no_start or event.runs_only_once or not event.file:
@@ -50,6 +52,14 @@ def of_job(event: JobEvent) -> list[Result]:
             as_regression=regression,
         )
     ]
+
+
+def _with_obstacle(result: Result, event: JobEvent) -> Result:
+    """Add why a job is not judged, so that an acceptance covers no other reason, and no other failure."""
+    if event.is_excused:
+        return replace(result, values=tuple(f"{NOT_JUDGED}, and fails: {failure}" for failure in event.failures))
+    obstacles = event.failures or [value_of(event.cause)]
+    return replace(result, values=tuple(f"{NOT_JUDGED}: {why}" for why in obstacles))
 
 
 def _sentence(event: JobEvent, verb: str) -> str:

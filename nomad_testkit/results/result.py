@@ -23,6 +23,8 @@ DEFECT = "defect"
 """A known cause of failures, which several checks may meet."""
 ERROR = "error"
 """A failure of which only the message is known, such as an assertion."""
+INPUT = "input"
+"""A key, variable, secret or service that a job reads."""
 ONCE = "once"
 """An accepted destruction that a version had, and that therefore does not apply to changes from that version."""
 
@@ -81,6 +83,8 @@ class Result:
     """For a finding, the fields of each `Subject`."""
     values_on_base: tuple[str, ...] = ()
     """If it was seen on a new group: its values, with each of the baseline's groups of the same roles in that place."""
+    is_untested: bool = False
+    """Whether it fails only because something cannot be judged."""
 
     @property
     def masked_values(self) -> tuple[str, ...]:
@@ -144,6 +148,7 @@ def _as_one(alike: Sequence[Result]) -> Result:
         values=_each_once(one.values for one in worst),
         sentences=_each_once(one.masked_values for one in worst) if any(one.sentences for one in worst) else (),
         values_on_base=_each_once(on_base) if any(one.values_on_base for one in worst) else (),
+        is_untested=all(one.is_untested for one in worst),
         needs_items=any(one.needs_items for one in worst),
         hosts=_each_once(one.hosts for one in worst),
         tests=_each_once(one.tests for one in worst),

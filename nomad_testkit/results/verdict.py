@@ -1,6 +1,6 @@
 """Decide a night from its plan, its results, the last good night's, and the acceptances. Nothing here does I/O."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date
 
@@ -78,8 +78,12 @@ def judge(
     earlier: Sequence[Result],
     acceptances: Sequence[Accepted],
     today: date,
+    edited: Collection[str] = (),
 ) -> Verdict:
-    """Judge a night. `planned` are the subjects of its tests, and `earlier` is what the last good night remembered."""
+    """Judge a night. `planned` are the subjects of its tests, and `earlier` is what the last good night remembered.
+
+    `edited` are the names of the jobs that are new or changed.
+    """
     results = {one.id: one for one in merged(tonight)}
     before = {one.id: one for one in earlier}
     missing = [subject for subject in planned if not _is_whole(results.get(id_of(TEST, subject)), results)]
@@ -89,6 +93,8 @@ def judge(
     objections = [one for one in tonight if one.outcome == FAILED]
     unjudged = _less_judged(tonight, before)
     objections += [_no_longer_judged(one, before[one.id]) for one in unjudged if not one.excuse]
+    skipped = _skipped_jobs(tonight, unjudged)
+    objections += [one for one in skipped if one.subject in edited]
     if has_seen_all:
         objections += [_gone(one) for one in earlier if one.id not in results and _is_expected_again(one)]
     objections = _without_consequences(objections)
@@ -104,7 +110,7 @@ def judge(
     excused = [one for one in unjudged if one.excuse]
     expired = [one for one in acceptances if one.is_expired(today)]
     used: dict[str, dict[Accepted, None]] = {}
-    for objection in objections:
+    for objection in (*objections, *skipped):  # the next edit of a skipped job needs its acceptance again
         used.setdefault(objection.id, {}).update(dict.fromkeys(matcher.used_by(objection)))
     unused = [one for one in acceptances if one.id and not one.is_expired(today) and one not in used.get(one.id, ())]
     receipts = [one.receipt for one in acceptances if one.is_of_destruction]
@@ -156,7 +162,23 @@ def _no_longer_judged(result: Result, earlier: Result) -> Result:
     if result.as_regression and earlier.outcome != FAILED:
         cause = result.as_regression
         result = replace(result, details=f"{result.cause}\n{result.details}".strip())
-    return replace(result, cause=cause, remedy=LOSS_REMEDY, values=(NOT_JUDGED,), sentences=(), is_loss=True)
+    values = result.values if result.kind == JOB and result.values else (NOT_JUDGED,)
+    return replace(result, cause=cause, remedy=LOSS_REMEDY, values=values, sentences=(), is_loss=True)
+
+
+def _skipped_jobs(tonight: Sequence[Result], regressions: Sequence[Result]) -> list[Result]:
+    """Return the objection to each job that is not judged, and is no regression. It applies if the job is edited."""
+    others = {one.id for one in regressions}
+    jobs = merged(one for one in tonight if (one.kind, one.outcome) == (JOB, NOT_JUDGED) and one.id not in others)
+    return [
+        replace(
+            one,
+            cause=f"job {one.subject} is new or changed, and cannot be judged: {one.cause}",
+            remedy="Provide what it needs, or accept that it is untested.",
+            is_untested=True,
+        )
+        for one in jobs
+    ]
 
 
 def _gone(earlier: Result) -> Result:

@@ -47,4 +47,4 @@ def judge_declared_jobs(request: pytest.FixtureRequest, cluster: Cluster, settin
     events = [row.event(cluster, "") for row in rows]
     for event in events:
         emit(event)
-    require_judged(events, edited, None if left else settings.job_min_judged or 0.0)
+    require_judged(events, None if left else settings.job_min_judged or 0.0)

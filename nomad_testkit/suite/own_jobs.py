@@ -7,10 +7,13 @@ from pathlib import Path
 import pytest
 
 from nomad_testkit import Cluster, Settings
+from nomad_testkit.baseline.record import Record
 from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.jobs.search import SUFFIXES
+from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.example_jobs import jobs_of_example
 from nomad_testkit.provision.terraform.jobs import rendered_jobs
+from nomad_testkit.results.result import JOB
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
 from nomad_testkit.scenarios.jobs.sources import JobFile, read_jobs, with_spec
@@ -56,7 +59,7 @@ def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Se
         return []
     jobs = all_jobs(cluster, settings)
     if not cluster.has("dedicated") and not _is_option(settings, "jobs"):
-        return [replace(job, spec=None, obstacle=Outcome(NOT_JUDGED, _UNASKED)) for job in jobs]
+        return [replace(job, spec=None, obstacle=Outcome(NOT_JUDGED, _UNASKED), is_asked_for=False) for job in jobs]
     provide_for(request, cluster, jobs)
     return jobs
 
@@ -86,6 +89,7 @@ def job_options(request: pytest.FixtureRequest, settings: Settings, jobs: Sequen
         ids = {job.written_id() for job in jobs}
         checks = {job: checks[job] for job in checks if job in ids or _is_option(settings, f"job_check {job}")}
         once = tuple(job for job in once if job in ids or _is_option(settings, "job_once"))
+    earlier = baseline_of(request.config) or Record({})
     return JobOptions(
         paths=settings.jobs,
         pre_script=settings.job_pre_script,
@@ -94,6 +98,8 @@ def job_options(request: pytest.FixtureRequest, settings: Settings, jobs: Sequen
         placeholders=settings.job_placeholders,
         min_judged=settings.job_min_judged or 0.0,
         vault=request.node.stash.get(_VAULT, None),
+        judged_before={one.subject for one in earlier.results if one.kind == JOB},
+        unprovided_before=earlier.unprovided or (),
     )
 
 

@@ -54,6 +54,17 @@ def unregistered(jobs: Jobs) -> dict[str, set[Service]]:
     }
 
 
+def described(service: Service) -> str:
+    """Describe a lookup. Acceptances hold these words."""
+    tag = f" with the tag {service.tag}" if service.tag else ""
+    return f"the service {service.name}{tag} in {service.registry}"
+
+
+def looked_up(jobs: Jobs) -> set[Service]:
+    """Return what any of some jobs looks up."""
+    return _read(jobs.values(), LOOKS_UP)
+
+
 def dependents(name: str, jobs: Jobs) -> set[str]:
     """Return the jobs that look up an unregistered service, and those that need these jobs in turn."""
     found = {job for job, services in unregistered(jobs).items() if any(one.name == name for one in services)}

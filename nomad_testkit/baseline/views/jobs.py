@@ -12,6 +12,7 @@ THE_JOB = "the job"
 FILE, ADDRESS = "its file", "its resource"
 """The keys of a job's origin; it has one of them."""
 UNPARSED = "it is not parsed"
+"""The key of a checksum of such a job's text. An older record has True instead."""
 _NO_SETTINGS = (FILE, ADDRESS, REGISTERS, LOOKS_UP)
 _WIDTH = 60
 """Of a value in a sentence."""
@@ -47,6 +48,15 @@ def compare_jobs(old: Group, new: Group) -> Iterator[tuple[str, Delta]]:
             yield section, Delta(THE_JOB, None, True, sentence=f"{section} added")
     # The context has what the hosts register themselves.
     yield from ((SERVICES, delta) for delta in lost_services(old.sections, {**jobs, **new.context}))
+
+
+def is_edited(old: Facts, new: Facts) -> bool:
+    """Return whether a job is known to differ from its earlier version."""
+    if old.get(UNPARSED) is True:
+        return UNPARSED not in new
+    if UNPARSED in old or UNPARSED in new:
+        return old.get(UNPARSED) != new.get(UNPARSED)
+    return any(_edits(_settings(old), _settings(new), "", ""))
 
 
 def _settings(job: Facts) -> Facts:

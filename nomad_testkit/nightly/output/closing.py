@@ -26,6 +26,7 @@ from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import shortened
 from nomad_testkit.report.closing import TO_CONFIRM, Closing, Objection, Remark, listed, of_example
 from nomad_testkit.report.words import short
+from nomad_testkit.results.result import JOB
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 from nomad_testkit.words import counted
 
@@ -165,6 +166,8 @@ def _versions_of_jobs(summary: Summary) -> str:
 def _further_lines(summary: Summary, failures: Sequence[Objection]) -> Iterator[str]:
     """Yield the lines that follow the failures, and are never left out."""
     night = summary.night
+    if len(failures) > 1 and _are_only_untested(failures):
+        yield "to accept all of these: nomad-testkit accept --all --reason TEXT"
     shown = {culprit.name for one in failures for culprit in one.culprits}
     for example in summary.examples:
         found = example.run.investigation
@@ -217,6 +220,10 @@ def _why_failed(failures: Sequence[Objection]) -> str:
     """Count the failures and regressions, and then what they are about."""
     if not failures:
         return "it has no verdict"
+    if _are_only_untested(failures):
+        jobs = [one for one in failures if one.cause.results[0].kind == JOB]
+        what = counted(len(jobs), "job") if len(jobs) > 1 else (jobs or failures)[0].topic
+        return f"nothing broke, but {what} cannot be judged"
     kinds = Counter(one.kind for one in failures)
     total = " and ".join(
         f"{counted(count, 'removal')} {kind}" if kind == TO_CONFIRM else counted(count, kind)
@@ -226,6 +233,11 @@ def _why_failed(failures: Sequence[Objection]) -> str:
         return f"{total}: {failures[0].topic}"
     nouns = Counter(noun_of(one.cause) for one in failures)
     return f"{total}: {listed((counted(count, noun) for noun, count in nouns.most_common()), 2 * _WIDTH_OF_TOPICS)}"
+
+
+def _are_only_untested(failures: Sequence[Objection]) -> bool:
+    causes = [one.cause for failure in failures for one in (failure, *failure.symptoms)]
+    return bool(causes) and all(cause.results and all(one.is_untested for one in cause.results) for cause in causes)
 
 
 def _without_jobs(summary: Summary) -> str:

@@ -16,12 +16,12 @@ from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import short
 from nomad_testkit.results.coverage import Item
-from nomad_testkit.results.result import DEFECT, ERROR, FACT, FINDING, JOB, LOSS_REMEDY, STEP, TEST, Result
+from nomad_testkit.results.result import DEFECT, ERROR, FACT, FINDING, INPUT, JOB, LOSS_REMEDY, STEP, TEST, Result
 from nomad_testkit.words import cut_end
 
 _LONGEST_TOPIC = 60
 _REMEDY = "remedy: "
-_NOUNS = {JOB: "job", TEST: "test", ERROR: "test", FINDING: "audit finding", STEP: "step"}
+_NOUNS = {JOB: "job", TEST: "test", ERROR: "test", FINDING: "audit finding", STEP: "step", INPUT: "missing input"}
 _NOUNS_OF_DEFECTS = {
     "agent-failed": "agent",
     "changed-at-boot": "unit",

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 
 from nomad_testkit.baseline.migration import stored_record
-from nomad_testkit.baseline.record import FINDINGS, JOBS, REACH, SUITES, TIMERS, Group, Record, Value
+from nomad_testkit.baseline.record import FINDINGS, JOBS, REACH, SUITES, TIMERS, UNPROVIDED, Group, Record, Value
 from nomad_testkit.baseline.sources.findings import facts_of
 from nomad_testkit.baseline.wording import safe_key
 from nomad_testkit.bundled_suites import AUDIT
@@ -24,6 +24,7 @@ def suite_record(report: RunReport, results: Sequence[Result] = ()) -> Record:
     warnings = [(entry["rule"], entry["found"]) for entry in entries if entry["status"] == "warning"]
     sections = {JOBS: pages, FINDINGS: facts_of(warnings)}
     sections[REACH] = {port: is_reached for event in report.jobs for port, is_reached in event.reached.items()}
+    sections[UNPROVIDED] = {what: True for event in report.jobs for what in event.unprovided}
     sections |= {name: json.loads(text) for test in report.tests for name, text in test.properties if name == TIMERS}
     return Record({SUITES: Group(sections)}, results=results)
 

@@ -1,5 +1,6 @@
 """What a proof says at its end: how a job fails, or what a working one has shown. Nothing here does I/O."""
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -15,6 +16,12 @@ lazy from nomad_testkit.checks.job_state import JobState
 lazy from nomad_testkit.checks.service_health import ServiceInstance
 lazy from nomad_testkit.jobs.task_output import TaskOutput
 lazy from nomad_testkit.scenarios.jobs.calls import Calls
+
+_CANNOT_RUN = re.compile(
+    r"task .+?: (Driver Failure|Failed Validation|Killing: Template failed: .*\bparse: "
+    r"|Terminated: (Exit Code: (126|127|137)\b|OOM Killed))"
+)
+"""The events of a task that cannot be started, whose program the shell cannot run, or that is killed for its memory."""
 
 
 def judge_failure(last: Outcome, state: JobState, crashes: int, output: TaskOutput | None) -> Outcome:
@@ -34,7 +41,14 @@ def judge_failure(last: Outcome, state: JobState, crashes: int, output: TaskOutp
         reason = crash_reason(crash, written)
     extent = max(last.extent, _count_failing(state))
     return Outcome(
-        FAILS, seen, failures=(failure,), extent=extent, reason=reason, has_crashed=bool(crash), refusals=last.refusals
+        FAILS,
+        seen,
+        failures=(failure,),
+        extent=extent,
+        reason=reason,
+        has_crashed=bool(crash),
+        cannot_run=bool(_CANNOT_RUN.match(crash)),
+        refusals=last.refusals,
     )
 
 

@@ -1,6 +1,7 @@
 """Why a job's first failure may be the test's fault, and not the job's."""
 
 import json
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -12,6 +13,17 @@ from nomad_testkit.targets.embedded.vault_server import ADDRESS as DEV_VAULT
 lazy from nomad_testkit.cluster.cluster import Cluster
 
 Json = Mapping[str, Any]
+
+_GIVEN_AT_RUN_TIME = re.compile(r"\$\{(?!attr\.|meta\.|node\.|NOMAD_(?!META_))([\w.-]+)\}")
+
+
+def starts_from_values(spec: Json) -> bool:
+    """Return whether a template or a dispatch chooses what a task starts, such as its image, command or login."""
+    for task in (task for group in spec["TaskGroups"] for task in group["Tasks"]):
+        config = {key: value for key, value in (task.get("Config") or {}).items() if key != "args"}
+        if set(_GIVEN_AT_RUN_TIME.findall(json.dumps(config))) - set(task.get("Env") or ()):
+            return True
+    return False
 
 
 def missing_dependencies(cluster: Cluster, spec: Json, unjudged: Sequence[Json]) -> list[str]:

@@ -1,10 +1,10 @@
-"""What fails a job on a declared cluster, although any other cluster of a test would be an excuse for it."""
+"""Fail jobs whose driver does not exist and, on a declared cluster, those that fit no client or have no image."""
 
 import os
 from collections.abc import Mapping
 from typing import Any
 
-from nomad_testkit.errors import AgentApiError
+from nomad_testkit.errors import AgentApiError, did_you_mean
 from nomad_testkit.examples.example import Example
 from nomad_testkit.jobs.declaring import misfit_of, why_impossible
 from nomad_testkit.results.values import value_of
@@ -13,6 +13,26 @@ from nomad_testkit.targets.embedded.registry import Registry, job_images
 lazy from nomad_testkit.cluster.cluster import Cluster
 
 Json = Mapping[str, Any]
+
+_PUBLISHED_DRIVERS = (
+    *("docker", "exec", "java", "qemu", "raw_exec"),
+    *("exec2", "podman", "virt", "nomad-driver-virt", "ecs"),
+    *("containerd-driver", "firecracker-task-driver", "iis", "win_iis", "jail-task-driver", "lxc", "nspawn", "pot"),
+)
+"""Those in Nomad, HashiCorp's plugins, and the community's. Production may have one that the test's clients lack."""
+
+
+def judge_drivers(cluster: Cluster, job: Json) -> Outcome | None:
+    """Return the failure of a job with a driver that is neither published nor on any client. Raises AgentApiError."""
+    names = {task.get("Driver") for group in job["TaskGroups"] for task in group["Tasks"]}
+    unknown = {name for name in names if name and name not in _PUBLISHED_DRIVERS}
+    if unknown:
+        unknown -= {name for node in cluster.nomad.nodes() for name in node.get("Drivers") or ()}
+    if not unknown:
+        return None
+    seen = f"its driver {min(unknown)} is unknown"
+    remedy = "Correct the driver, or accept this if your clients have such a plugin."
+    return Outcome(FAILS, seen + did_you_mean(min(unknown), _PUBLISHED_DRIVERS), failures=(seen,), remedy=remedy)
 
 
 def declared_example(cluster: Cluster) -> Example | None:

@@ -24,6 +24,10 @@ class JobOptions:
     """In percent."""
     vault: Vault | None = None
     """The test's own Vault, which may get placeholders."""
+    judged_before: Collection[str] = ()
+    """The names of the jobs that the baseline has judged."""
+    unprovided_before: Collection[str] = ()
+    """What nothing but a placeholder provided then."""
 
     def only_for(self, ids: Collection[str]) -> JobOptions:
         """Leave out what is about other jobs."""

@@ -40,7 +40,7 @@ class Outcome:
     is_machine_busy: bool = False
     """Whether it is not judged because this machine was too busy to start it."""
     failures: tuple[str, ...] = ()
-    """How it has failed, without what differs between deployments."""
+    """How it has failed, or why it is not judged, without what differs between deployments."""
     extent: int = 1
     """How many of its allocations or ports fail."""
     ports: frozenset[str] = frozenset()
@@ -48,6 +48,10 @@ class Outcome:
     reason: str = ""
     """Why it has failed, without the states of its allocations; empty if `seen` says no more than that."""
     has_crashed: bool = False
+    cannot_run: bool = False
+    """Whether a task's program, configuration, template or memory is at fault, rather than any value that it reads."""
+    is_excused: bool = False
+    """Whether it has failed, and is not judged since that may be the test's fault."""
     refusals: tuple[Refusal, ...] = ()
     """What its templates may not read, if that has failed its first proof."""
     is_crowded_out: bool = False

@@ -8,7 +8,7 @@ from typing import Any
 
 from nomad_testkit import substitutions
 from nomad_testkit.errors import AgentApiError, UsageError
-from nomad_testkit.jobs.lookups import Datum, data_missed_in, data_read_by
+from nomad_testkit.jobs.lookups import Datum, data_missed_in, data_named_by, data_read_by
 from nomad_testkit.words import short_list
 lazy from nomad_testkit.cluster.cluster import Cluster
 lazy from nomad_testkit.operations.vault import Vault
@@ -56,9 +56,14 @@ class JobData:
                     self._users[job].append(datum)
         return is_new
 
-    def placeholders_of(self, job: str) -> str:
-        """Name the placeholders that a job has got; empty if there are none."""
-        return ", ".join(map(str, self._users.get(job, ())))
+    def placeholders_of(self, job: str) -> list[Datum]:
+        """List the placeholders that a job has got."""
+        return self._users.get(job, [])
+
+    def unprovided(self, job: str, spec: Mapping[str, Any]) -> list[Datum]:
+        """List what a job reads, and the cluster has at most a placeholder for."""
+        absent = [datum for datum in data_named_by(spec) if datum in self._filled or self._is_absent(datum)]
+        return list(dict.fromkeys([*self.placeholders_of(job), *absent]))
 
     def _fill(self, datum: Datum) -> bool:
         known = self._filled.get(datum)

@@ -18,6 +18,7 @@ from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.deployments import why_failed
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.redaction import redact
+from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs import conclusions, pages, placement, shortfalls
 from nomad_testkit.scenarios.jobs.busy import why_too_busy
 from nomad_testkit.scenarios.jobs.calls import Calls, call_job, judge_calls
@@ -175,6 +176,7 @@ class Proof:
             refusals=shortfall.refusals,
             is_crowded_out=shortfall.is_crowded_out,
             waits_for_data=shortfall.waits_for_data,
+            failures=(shortfall.obstacle,) if shortfall.obstacle else (),
         )
         if not shortfall.is_up:
             self._up_since = None
@@ -253,7 +255,7 @@ class Proof:
             return last
         may_be_slow = self._state and self.cluster.has("embedded") and not last.refusals
         if may_be_slow and (busy := why_too_busy(state, last.seen)):
-            return Outcome(NOT_JUDGED, f"{busy}: {last.seen}", is_machine_busy=True)
+            return Outcome(NOT_JUDGED, f"{busy}: {last.seen}", is_machine_busy=True, failures=(value_of(busy),))
         output = None
         with suppress(AgentApiError):
             output = next(iter(failed_outputs(self.job.nomad, self.job.allocations())), None)

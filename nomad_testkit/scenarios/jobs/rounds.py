@@ -1,24 +1,21 @@
 """Judge jobs on a declared cluster, in rounds: one that another has crowded out gets the next round."""
 
 import logging
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from nomad_testkit.events import JobEvent
-from nomad_testkit.results.result import FAILED, JOB, NOT_JUDGED, STEP, Result
 from nomad_testkit.scenarios.jobs.misfits import judge_images
 from nomad_testkit.scenarios.jobs.options import JobOptions
-from nomad_testkit.scenarios.jobs.outcome import WORKS
+from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, WORKS
 from nomad_testkit.scenarios.jobs.proof import STARTS
-from nomad_testkit.scenarios.jobs.rows import Row, require_none_failed, require_share_judged
+from nomad_testkit.scenarios.jobs.rows import Row, none_judged, require_none_failed, require_share_judged
 from nomad_testkit.scenarios.jobs.selection import needs, with_needed
 from nomad_testkit.scenarios.jobs.sources import JobFile
 from nomad_testkit.scenarios.jobs.verdicts import ProvedJobs
 lazy from nomad_testkit.cluster.cluster import Cluster
 
 logger = logging.getLogger(__name__)
-
-_PROVIDE = "Provide what it needs, or accept that it is merged untested."
 
 
 @dataclass(frozen=True)
@@ -88,21 +85,11 @@ def _may_need_others(row: Row) -> bool:
     return row.has_run or row.before.waits_for_data
 
 
-def require_judged(events: Sequence[JobEvent], edited: Collection[str], min_judged: float | None) -> None:
-    """Raise CheckFailed for each job that fails, and for each of the `edited` files that is not judged.
+def require_judged(events: Sequence[JobEvent], min_judged: float | None) -> None:
+    """Raise CheckFailed for each job that fails, and if too few are judged.
 
     `min_judged` is in percent, and None if jobs were left out. Otherwise at least one has to be judged.
     """
     __tracebackhide__ = True
-    failures = []
-    for event in events:
-        if event.file in edited and not event.is_judged:
-            cause = f"job {event.job} is new or changed, and cannot be judged: {event.cause}"
-            failures.append(Result(JOB, event.job, FAILED, cause, _PROVIDE, (NOT_JUDGED,)))
-    if min_judged is not None and not (failures or any(event.is_judged for event in events)):
-        details = "\n".join(f"{event.job}: {event.cause}" for event in events)
-        cause, remedy = f"0 of {len(events)} jobs judged", "Provide what one of them needs."
-        # Unlike the failure of a job, that of a step is not excused by a review's base.
-        failures.append(Result(STEP, "the jobs", FAILED, cause, remedy, ("none is judged",), details))
-    require_none_failed(events, "on this cluster", failures)
+    require_none_failed(events, "on this cluster", [] if min_judged is None else none_judged(events))
     require_share_judged(events, min_judged or 0.0)

@@ -10,7 +10,7 @@ from nomad_testkit.jobs.lookups import looked_up_services
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.of_errors import from_cause, with_results
 from nomad_testkit.results.of_events import of_job
-from nomad_testkit.results.result import Result
+from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.words import cut_middle
@@ -37,6 +37,8 @@ class Row:
     notes: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     """What the change has brought."""
+    unprovided: list[str] = field(default_factory=list)
+    """What it reads, and nothing but a placeholder provides."""
 
     @property
     def id(self) -> str:
@@ -85,6 +87,8 @@ class Row:
         failures = last.failures
         if last.state == FAILS and not failures and cause != whole:
             failures = (value_of(whole),)  # acceptances hold it with all notes
+        if last.state == NOT_JUDGED and not failures:
+            failures = (value_of(line(last.seen)),)
         return JobEvent(
             run_id=cluster.run_id,
             job=own.name,
@@ -101,6 +105,8 @@ class Row:
             reason=line(last.reason),
             has_crashed=last.has_crashed,
             remedy=redact(last.remedy),
+            is_excused=last.is_excused,
+            unprovided=tuple(self.unprovided),
             reached={}
             if change
             else {
@@ -125,10 +131,20 @@ def require_none_failed(events: Sequence[JobEvent], when: str, others: Sequence[
     if len(failed) > 1:
         lines = [f"{len(failed)} jobs fail {when}: {', '.join(event.job for event in failed)}"]
         lines += [f"- {event.job}: {event.cause}" for event in failed]
-    lines += [one.cause for one in others]
+    lines += [line for one in others for line in (one.cause, one.details) if line]
     lines += [f"remedy for {event.job}: {event.remedy}" for event in failed if event.remedy]
     results = [result for event in failed for result in of_job(event)]
     raise with_results(CheckFailed("\n".join(lines)), [*results, *others])
+
+
+def none_judged(events: Sequence[JobEvent]) -> list[Result]:
+    """Return the failure of a run that has judged no job."""
+    if any(event.is_judged for event in events):
+        return []
+    details = "\n".join(f"{event.job}: {event.cause}" for event in events)
+    cause, remedy = f"0 of {len(events)} jobs judged", "Provide what one of them needs."
+    # Unlike the failure of a job, that of a step is not excused by a review's base.
+    return [Result(STEP, "the jobs", FAILED, cause, remedy, ("none is judged",), details, is_untested=True)]
 
 
 def require_share_judged(events: Sequence[JobEvent], percent: float) -> None:

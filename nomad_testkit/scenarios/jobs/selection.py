@@ -18,16 +18,16 @@ from nomad_testkit.jobs.specifications import specifications
 from nomad_testkit.scenarios.jobs.sources import JobFile
 
 SPECIFICATIONS = "the specifications"
-_DIGITS = 6
-"""Too few to reveal a secret in a job."""
+DIGITS = 6
+"""Those of a checksum: too few to reveal a secret in a job."""
 
 
 def checksums_of(jobs: Iterable[JobFile], paths: Sequence[Path]) -> dict[str, str]:
     """Return a checksum of each job as parsed, by its path, and one of the specifications among `paths`."""
     top = repository_of(Path.cwd()) or Path.cwd()  # a review's base is in another directory
-    found = {job.path: checksum(_content(job).replace(f"{top}/", "./"), _DIGITS) for job in jobs}
+    found = {job.path: checksum(_content(job).replace(f"{top}/", "./"), DIGITS) for job in jobs}
     texts = sorted(one.file.read_text(errors="replace") for one in specifications(files_among(paths)))
-    return {**found, SPECIFICATIONS: checksum("\n".join(texts), _DIGITS)}
+    return {**found, SPECIFICATIONS: checksum("\n".join(texts), DIGITS)}
 
 
 def _content(job: JobFile) -> str:

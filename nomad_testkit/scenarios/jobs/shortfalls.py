@@ -8,6 +8,7 @@ from nomad_testkit.checks.placement import open_failures
 from nomad_testkit.checks.scheduling import why_no_place
 from nomad_testkit.cluster.check import seen_in
 from nomad_testkit.jobs.refusals import VAULT, Refusal
+from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs import pages
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, State
 from nomad_testkit.wait import Broken, Pending
@@ -17,7 +18,6 @@ lazy from nomad_testkit.scenarios.jobs.calls import Calls
 
 STOPPED = "something other than the test has stopped it"
 _NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")
-_NO_DOWNLOAD = re.compile(r"Failed to pull|Failed Artifact Download")
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +40,8 @@ class Shortfall:
     refusals: tuple[Refusal, ...] = ()
     is_crowded_out: bool = False
     waits_for_data: bool = False
+    obstacle: str = ""
+    """Why it is not judged, in the words that an acceptance holds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,15 +78,15 @@ def judge_absence(state: JobState, verdict: Pending | Broken, *, has_worked: boo
             # The test's own Vault grants a secret together with its placeholder.
             is_lacking = any(refusal.server == VAULT for refusal in refusals)
             return Shortfall(seen, is_stuck=True, is_lacking=is_lacking, reason=str(refusals[0]), refusals=refusals)
-        if _is_lacking(state, seen, is_embedded=is_embedded):
-            return Shortfall(
-                seen, NOT_JUDGED, is_stuck=True, is_lacking=True, waits_for_data=bool(_NO_DATA.search(seen))
-            )
+        if lack := _lack(state, seen, is_embedded=is_embedded):
+            waits = bool(_NO_DATA.search(seen))
+            return Shortfall(seen, NOT_JUDGED, is_stuck=True, is_lacking=True, waits_for_data=waits, obstacle=lack)
         if state.is_stopped:
             return Shortfall(STOPPED, NOT_JUDGED, is_stuck=True)
-        if why_no_place(state):
+        if no_place := why_no_place(state):
             is_crowded_out = any(failure.exhausted for failure in open_failures(state.decisive))
-            return Shortfall(seen, NOT_JUDGED, is_stuck=is_broken, is_crowded_out=is_crowded_out)
+            obstacle = "the clients have no room for it" if is_crowded_out else value_of(no_place)
+            return Shortfall(seen, NOT_JUDGED, is_stuck=is_broken, is_crowded_out=is_crowded_out, obstacle=obstacle)
     if is_broken and state.status == "dead" and unfinished(state):
         return Shortfall(seen, is_stuck=True, is_given_up=True)
     return Shortfall(seen, is_stuck=is_broken or _has_failed_for_good(state))
@@ -96,13 +98,17 @@ def _refusals(state: JobState) -> tuple[Refusal, ...]:
     return tuple({refusal.dependency: refusal for alloc in down for refusal in alloc.refusals}.values())
 
 
-def _is_lacking(state: JobState, seen: str, *, is_embedded: bool) -> bool:
-    """Return whether the job needs data, a download or a feature that the test's cluster does not have."""
+def _lack(state: JobState, seen: str, *, is_embedded: bool) -> str:
+    """Name the data, download or feature that the job needs, and the test's cluster does not have; empty if none."""
     if any(alloc.hits_embedded_limit for alloc in state.allocations if alloc.version == state.version):
-        return True
+        return "an embedded host cannot run it"
     if _NO_DATA.search(seen):
-        return True
-    return is_embedded and bool(_NO_DOWNLOAD.search(seen))
+        return "it waits for a key, variable, secret or service"
+    if is_embedded and "Failed to pull" in seen:
+        return "its image cannot be pulled"
+    if is_embedded and "Failed Artifact Download" in seen:
+        return "its artifact cannot be downloaded"
+    return ""
 
 
 def _has_failed_for_good(state: JobState) -> bool:

@@ -41,6 +41,8 @@ class JobFile:
     is_resource: bool = False
     template: Path | None = None
     """The file from which Terraform has rendered it, if that is known."""
+    is_asked_for: bool = True
+    """Whether it is meant to run on this cluster."""
 
     @property
     def path(self) -> str:

@@ -13,20 +13,27 @@ from nomad_testkit.errors import AgentApiError, CheckFailed, DeployError, Nothin
 from nomad_testkit.events import JobEvent, emit
 from nomad_testkit.jobs.lookups import data_missed_in, data_read_by, looked_up_services
 from nomad_testkit.operations.rollout.blame import blamed
+from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs import outages, prerequisites, stopped
-from nomad_testkit.scenarios.jobs.excuses import missing_dependencies, missing_rights, reads_computed_path
+from nomad_testkit.scenarios.jobs.excuses import (
+    missing_dependencies,
+    missing_rights,
+    reads_computed_path,
+    starts_from_values,
+)
 from nomad_testkit.scenarios.jobs.limits import exceeded_limits
 from nomad_testkit.scenarios.jobs.markers import Markers
-from nomad_testkit.scenarios.jobs.misfits import judge_fit
+from nomad_testkit.scenarios.jobs.misfits import judge_drivers, judge_fit
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.scenarios.jobs.own_checks import OwnChecks
 from nomad_testkit.scenarios.jobs.placeholders import JobData
 from nomad_testkit.scenarios.jobs.proof import PROGRESS, SETTLE, STARTS, THREADS, Proof, prove
-from nomad_testkit.scenarios.jobs.rows import Row, in_waves, require_none_failed, require_share_judged
+from nomad_testkit.scenarios.jobs.rows import Row, in_waves, none_judged, require_none_failed, require_share_judged
 from nomad_testkit.scenarios.jobs.shortfalls import STOPPED
 from nomad_testkit.scenarios.jobs.sources import JobFile, refusal
 from nomad_testkit.scenarios.jobs.submission import Submission
+from nomad_testkit.scenarios.jobs.unprovided import described_datum, unregistered_services
 lazy from nomad_testkit.cluster.cluster import Cluster
 lazy from nomad_testkit.jobs.job import Job
 
@@ -145,7 +152,7 @@ class ProvedJobs:
         known = _FAILED.get((self._cluster.run_id, row.submission.name))
         if self._change and known and known[:2] == (row.submission.source, self._options):
             return known[2]  # a change is judged only by the jobs that work
-        if misfit := judge_fit(self._cluster, spec):
+        if misfit := judge_drivers(self._cluster, spec) or judge_fit(self._cluster, spec):
             return misfit
         if self._may_fill_in:
             prerequisites.provide_namespace(self._cluster, spec.get("Namespace") or "default", self._stack)
@@ -176,6 +183,15 @@ class ProvedJobs:
         specs = [row.submission.job.spec for row in unjudged if row.submission.job]
         for row in proved:
             self._conclude_first(row, specs)
+        if not self._change and self._cluster.has("dedicated"):
+            self._note_unprovided()
+
+    def _note_unprovided(self) -> None:
+        read = [(row, file.spec) for row in self.rows if (file := row.submission.source) and file.spec]
+        services = unregistered_services(self._cluster, {str(number): spec for number, (_, spec) in enumerate(read)})
+        for number, (row, spec) in enumerate(read):
+            data = [described_datum(datum, spec) for datum in self._data.unprovided(row.submission.name, spec)]
+            row.unprovided = [*data, *services[str(number)]]
 
     def _prove_before(self, rows: Sequence[Row]) -> None:
         for row, outcome in self._proved([row for row in rows if row.before is None]):
@@ -198,21 +214,30 @@ class ProvedJobs:
         if state == WORKS and row.runs_only_once:
             prerequisites.record(self._cluster, _only_run(row))
         excuses = [row.submission.excuse] if row.submission.excuse else []
-        if placeholders := self._data.placeholders_of(row.submission.name):
-            excuses.append(f"with a placeholder for {placeholders}")
+        if placeholders := ", ".join(map(str, self._data.placeholders_of(row.submission.name))):
             if state != FAILS:
                 row.notes.append(f"it has a placeholder for {placeholders}")
+            elif self._had_same_placeholders(row):
+                row.before = replace(row.before, remedy="Correct it: the earlier version had the same placeholders.")
+            else:
+                excuses.append(f"with a placeholder for {placeholders}")
         missing = missing_dependencies(self._cluster, spec, unjudged) if state == FAILS else []
         if refusals := row.before.refusals:
             # Neither a lower count nor an absent service causes a refusal, but a made-up value in its path may.
             excuses = excuses if reads_computed_path(spec, refusals) else []
             missing = missing_rights(self._cluster, refusals, self._specifications.skipped_policies)
         excuses += missing
-        is_excused = state == FAILS and bool(excuses)
+        is_its_own_fault = row.before.cannot_run and not starts_from_values(spec)
+        is_excused = state == FAILS and bool(excuses) and not is_its_own_fault
         if is_excused:
-            reason = ", ".join([row.before.reason or seen, *missing])
-            excused = f"{' and '.join(excuses)}, {seen}"
-            row.before = Outcome(NOT_JUDGED, excused, reason=reason, has_crashed=row.before.has_crashed)
+            row.before = Outcome(
+                NOT_JUDGED,
+                f"{' and '.join(excuses)}, {seen}",
+                reason=", ".join([row.before.reason or seen, *missing]),
+                failures=row.before.failures or (value_of(seen),),
+                has_crashed=row.before.has_crashed,
+                is_excused=True,
+            )
         may_lack_data = state == NOT_JUDGED or (is_excused and refusals)
         if may_lack_data and self._cluster.has("dedicated") and (remedy := self._data.remedy(spec, seen)):
             row.notes.insert(0, remedy)
@@ -220,6 +245,14 @@ class ProvedJobs:
         _FAILED.pop(key, None)
         if state == FAILS and row.submission.source and not self._change:
             _FAILED[key] = row.submission.source, self._options, row.before
+
+    def _had_same_placeholders(self, row: Row) -> bool:
+        """Return whether the baseline has judged a job, and had each of its placeholders too."""
+        name, source = row.submission.name, row.submission.source
+        if not (name in self._options.judged_before and source and source.spec):
+            return False
+        own = [described_datum(datum, source.spec) for datum in self._data.placeholders_of(name)]
+        return all(one in self._options.unprovided_before for one in own)
 
     def _proved(self, rows: Sequence[Row]) -> Iterator[tuple[Row, Outcome]]:
         proofs = []
@@ -394,9 +427,9 @@ def require_working(
     options: JobOptions = _DEFAULTS,
     meanwhile: Callable[[Sequence[JobEvent]], object] = lambda events: None,
 ) -> None:
-    """Run and prove jobs. Raises CheckFailed with each that fails, and NothingLookedAt if none could be judged.
+    """Run and prove jobs. Raises CheckFailed with each that fails, and if none could be judged.
 
-    `meanwhile` gets their rows while they still run.
+    `meanwhile` gets their rows while they still run. Raises NothingLookedAt if the user has asked for none to run.
     """
     __tracebackhide__ = True
     with ProvedJobs(cluster, "", settle, STARTS, options).running(files) as proved:
@@ -406,9 +439,9 @@ def require_working(
         meanwhile(events)
         if not any(event.failed for event in events):
             require_share_judged(events, options.min_judged)
-        require_none_failed(events, "on this cluster", exceeded)
-    if not any(event.after == WORKS for event in events):
-        raise NothingLookedAt("; ".join(f"{event.job}: {event.cause}" for event in events))
+        if not any(file.is_asked_for for file in files):
+            raise NothingLookedAt("; ".join(f"{event.job}: {event.cause}" for event in events))
+        require_none_failed(events, "on this cluster", [*exceeded, *none_judged(events)])
 
 
 @contextmanager

@@ -13,19 +13,20 @@ from nomad_testkit.baseline.views.job_facts import JobFacts
 from nomad_testkit.baseline.views.job_services import REGISTERS, service_facts, stored
 from nomad_testkit.baseline.views.jobs import ADDRESS, FILE, UNPARSED, section_of
 from nomad_testkit.baseline.views.resources import RESOURCE
-from nomad_testkit.baseline.wording import without_run_id
-from nomad_testkit.errors import AgentApiError, TestkitError, UsageError
+from nomad_testkit.baseline.wording import checksum, without_run_id
+from nomad_testkit.errors import TestkitError, UsageError
 from nomad_testkit.files.git.command import Clone, repository_of
 from nomad_testkit.files.git.secret_files import decrypted_files
 from nomad_testkit.files.scratch import scratch_folder
 from nomad_testkit.jobs.files import read_source, read_text
-from nomad_testkit.jobs.lookups import CONSUL, Service
 from nomad_testkit.provision.terraform.config.job_resources import stand_in_address
 from nomad_testkit.provision.terraform.rendered.deployment import rendered
 from nomad_testkit.redaction.safe_code import words_in
 from nomad_testkit.runs.run import Run
+from nomad_testkit.scenarios.jobs.selection import DIGITS
 from nomad_testkit.scenarios.jobs.sources import JobFile
 from nomad_testkit.scenarios.jobs.submission import Submission
+from nomad_testkit.scenarios.jobs.unprovided import in_consul
 from nomad_testkit.targets.base import as_target
 lazy from nomad_testkit.cluster.cluster import Cluster
 
@@ -52,16 +53,18 @@ def job_view(cluster: Cluster, jobs: Sequence[JobFile]) -> Group:
         section = section_of(general(Submission(cluster, job).name))
         if section not in sections:  # of two with one id, the first is judged
             sections[section] = _facts(cluster, job, public, general)
-    return Group(sections, context={"the hosts": {REGISTERS: stored(_in_consul(cluster), of_a_file)}})
+    return Group(sections, context={"the hosts": {REGISTERS: stored(in_consul(cluster), of_a_file)}})
 
 
 def _facts(cluster: Cluster, job: JobFile, public: Collection[Path], general: General) -> Facts:
     facts: dict[str, Value] = {ADDRESS: general(job.path)} if job.is_resource else {FILE: os.path.relpath(job.file)}
     if job.spec is None:
+        text = ""
         with suppress(UsageError):  # the text of a template still shows what it looks up
-            task = {"Name": "", "Templates": [{"EmbeddedTmpl": read_source(job.source).text}]}
+            text = read_source(job.source).text
+            task = {"Name": "", "Templates": [{"EmbeddedTmpl": text}]}
             facts |= service_facts({"ID": "", "TaskGroups": [{"Name": "", "Tasks": [task]}]}, general)
-        return {**facts, UNPARSED: True}
+        return {**facts, UNPARSED: checksum(general(text), DIGITS)}
     file = job.template if job.is_resource else job.file
     maker = JobFacts(words_in(read_text(file)) if file else set(), bool(file and file.resolve() in public), general)
     return {**maker.of(job.parsed(cluster, with_defaults=False)), **service_facts(job.spec, general), **facts}
@@ -78,14 +81,6 @@ def _public_files(top: Path) -> set[Path]:
         names = clone.git("ls-files", "-z", "--cached", "--others", "--exclude-standard").split("\0")
         return {top / name for name in names} - encrypted
     return set()
-
-
-def _in_consul(cluster: Cluster) -> list[Service]:
-    """List what is registered while none of the jobs runs."""
-    with suppress(AgentApiError):  # then a lost service stays a loss
-        listed = cluster.consul.services() if cluster.has("consul") else {}
-        return [Service(name.lower(), CONSUL, tag) for name, tags in listed.items() for tag in ("", *(tags or ()))]
-    return []
 
 
 def without_stand_ins(differences: Sequence[Difference], view: Group) -> list[Difference]:

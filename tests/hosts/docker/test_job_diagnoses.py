@@ -10,7 +10,7 @@ from support.cases.team_jobs import BATCH, job, template, written
 from support.labs.container_images import busybox_archive
 
 from nomad_testkit import Cluster, Settings
-from nomad_testkit.errors import CheckFailed, NothingLookedAt
+from nomad_testkit.errors import CheckFailed
 from nomad_testkit.events import JobEvent, listen
 from nomad_testkit.operations.vault import Vault
 from nomad_testkit.scenarios.jobs.verdicts import require_working, surviving
@@ -107,7 +107,7 @@ def test_a_missing_secret_has_its_line_or_gets_a_placeholder(
     written(tmp_path, {"reader": text.replace('"raw_exec"\n config {', '"docker"\n config {\n image = "team/web:1"')})
     settings = Settings(jobs=(tmp_path,))
     jobs = provided_jobs(request, nomad_cluster, settings)
-    with pytest.raises(NothingLookedAt, match=re.escape('nomad_vault.write("kv/data/team/db", **{"word": "VALUE"})')):
+    with pytest.raises(CheckFailed, match=re.escape('nomad_vault.write("kv/data/team/db", **{"word": "VALUE"})')):
         require_working(nomad_cluster, jobs, options=job_options(request, settings, jobs))
     require_working(nomad_cluster, jobs, options=job_options(request, replace(settings, job_placeholders=True), jobs))
 

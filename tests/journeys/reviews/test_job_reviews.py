@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -124,7 +125,8 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
         "function": job("function").replace('"hello"', '"{{ envv 1 }}"'),
         "command": job("command").replace('"sh"', '"shh"'),
         "podman": job("podman").replace('"docker"', '"podman"'),
-        "web": JOBS["web"].replace("hello", "hi"),
+        "deaf": re.sub(r"check {.*?}", "", web("deaf"), flags=re.DOTALL).replace("-p 8080", "-p 127.0.0.1:8080"),
+        "web": JOBS["web"].replace("hello", 'hi {{ with nomadVar \\"nomad/jobs/wbe\\" }}{{ .name }}{{ end }}'),
     }
     save({f"jobs/{name}.nomad.hcl": text for name, text in mistakes.items()})
     ended = run("review", "--base", "main")
@@ -141,6 +143,8 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
         "function": 'function "envv" not defined',
         "command": '"shh": executable file not found',
         "podman": "is new or changed, and cannot be judged: the test's hosts do not have the driver podman",
+        "deaf": "refuses connections; its task listens for the port http only on 127.0.0.1:8080",
+        "the variable nomad/jobs/wbe": "job web newly reads the variable nomad/jobs/wbe, which nothing provides",
     }
     assert {name: expected.get(name, "?") in cause for name, cause in causes().items()} == dict.fromkeys(
         expected, True
@@ -152,10 +156,14 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
     assert "nomad-artifacts" not in status.stdout
 
 
-def test_a_night_that_judges_no_job_is_red(run):
+def test_a_first_night_that_judges_no_job_is_red_until_that_is_accepted(run):
     proxy = "http://127.0.0.1:1"
-    ended = run("nightly", variables={"HTTPS_PROXY": proxy, "https_proxy": proxy, "NO_PROXY": "", "no_proxy": ""})
-    assert (ended.returncode, causes()) == (1, {"the jobs": "0 of 6 jobs judged"}), ended.stdout
+    offline = {"HTTPS_PROXY": proxy, "https_proxy": proxy, "NO_PROXY": "", "no_proxy": ""}
+    ended = run("nightly", variables=offline)
+    assert (ended.returncode, causes()["the jobs"]) == (1, "0 of 6 jobs judged"), ended.stdout
+    assert "failed: nothing broke, but 6 jobs cannot be judged" in ended.stdout
+    assert run("accept", "--all", "--reason", "There is no registry.").returncode == 0
+    assert (ended := run("nightly", variables=offline)).returncode == 0, ended.stdout
 
 
 def test_a_job_is_not_blamed_for_one_that_was_left_out(run):

@@ -1,14 +1,17 @@
 """What fails a job, or a run of jobs, only on a declared cluster."""
 
 from dataclasses import replace
+from datetime import date
 from unittest.mock import patch
 
 from nomad_testkit import Example
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.events import JobEvent
 from nomad_testkit.examples.declared import DeclaredClient, DeclaredCluster
+from nomad_testkit.results.of_events import of_job
+from nomad_testkit.results.verdict import judge
 from nomad_testkit.scenarios.jobs import misfits, rounds
-from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
 from support.detectors.case import Cases, raises, stub
 from support.detectors.jobs import concluded
 
@@ -31,12 +34,19 @@ def misfitting_jobs() -> Cases:
     yield concluded("its registry does not have its tag", unknown, FAILS, "does not have the image")
 
 
+def unknown_drivers() -> Cases:
+    cluster = stub(**{"nomad.nodes.return_value": [{"Drivers": {"exec": {}, "own-plugin": {}}}]})
+
+    def judged(driver: str) -> Outcome | None:
+        return misfits.judge_drivers(cluster, {"TaskGroups": [{"Tasks": [TASK | {"Driver": driver}]}]})
+
+    assert [judged(driver) for driver in ("docker", "podman", "own-plugin")] == [None] * 3
+    mistyped = judged("exce")
+    assert mistyped is not None
+    yield concluded("it is mistyped", mistyped, FAILS, "its driver exce is unknown; did you mean exec?")
+
+
 def unjudged_jobs() -> Cases:
-    working, skipped = (
-        JobEvent("", name, f"{name}.nomad.hcl", "", "", state, "it needs CSI")
-        for name, state in (("web", WORKS), ("store", NOT_JUDGED))
-    )
-    yield raises("none is judged", CheckFailed, rounds.require_judged, [skipped], [], 0.0)
-    yield raises(
-        "a changed one is skipped", CheckFailed, rounds.require_judged, [working, skipped], [skipped.file], 0.0
-    )
+    skipped = JobEvent("", "store", "store.nomad.hcl", "", "", NOT_JUDGED, "it needs CSI")
+    yield raises("none is judged", CheckFailed, rounds.require_judged, [skipped], 0.0)
+    yield "an edited one is skipped", list(judge((), of_job(skipped), (), (), date.min, ["store"]).failures)

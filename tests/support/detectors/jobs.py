@@ -21,6 +21,7 @@ from nomad_testkit.results.of_events import of_job
 from nomad_testkit.results.result import FAILED
 from nomad_testkit.scenarios.jobs import (
     calls,
+    conclusions,
     health,
     markers,
     outages,
@@ -343,12 +344,13 @@ class Project:
                 self._run(change)
                 assert change is not None or expected == WORKS, f"{name}: the run has passed"
             except NothingLookedAt:
-                assert expected == NOT_JUDGED, name
+                assert not self.file.is_asked_for, name
             except (CheckFailed, DeployError) as error:
                 failures = failures_of(error, TEST)
         (event,) = emitted.call_args.args
         assert (event.after, says in event.cause) == (expected, True), f"{name}: {event}"
-        assert bool(failures) == (expected == FAILS or change not in (str, None) or self.options.min_judged > 0), name
+        judges_none = change is None and expected == NOT_JUDGED and self.file.is_asked_for
+        assert bool(failures) == (expected == FAILS or change not in (str, None) or judges_none), name
         assert not self.outcomes, f"{name}: a proof is left"
         self.submission.stop.assert_called()
         return name, [*failures, *(one for one in of_job(event) if one.outcome == FAILED and one not in failures)]
@@ -367,6 +369,9 @@ def runs() -> Cases:
     yield Project(WORKS).judged("it works", WORKS, change=None)
     yield Project(FAILS).judged("it fails", FAILS, change=None)
     yield Project(NOT_JUDGED).judged("it is not judged", NOT_JUDGED, change=None)
+    unasked = Project(NOT_JUDGED)
+    unasked.file = replace(unasked.file, is_asked_for=False)
+    yield unasked.judged("it is not asked for", NOT_JUDGED, change=None)
     yield Project(NOT_JUDGED, min_judged=50).judged("too few are judged", NOT_JUDGED, change=None)
     (excused := Project(FAILS)).submission.excuse = "with a lower count"
     yield excused.judged("it may be the test's fault", NOT_JUDGED, "with a lower count, it fails", change=None)
@@ -389,6 +394,41 @@ def runs() -> Cases:
     fakes: Any = {"has_happened": lambda *_: False, "environment_of": nullcontext, "script_command": id}
     with patch.multiple(prerequisites, why_it_fails=lambda *_, **__: "exits with 1", **fakes):
         yield raises("a pre-script fails", CheckFailed, prerequisites.run_pre_script, cluster_of([], []), script)
+
+
+def placeholders() -> Cases:
+    template = {"EmbeddedTmpl": '{{ key "shop/url" }}'}
+
+    def reading(outcome: Outcome, config: Any = None, **options: Any) -> Project:
+        project = Project(placeholders=True, **options)
+        spec = SPEC | {"TaskGroups": [GROUP | {"Tasks": [{"Name": "web", "Templates": [template], "Config": config}]}]}
+        project.outcomes, project.job.spec = [outcome], spec
+        project.file = project.submission.source = replace(project.file, spec=spec)
+        project.cluster.consul.get_key.return_value = None
+        project.cluster.nomad.get.return_value = []
+        return project
+
+    def ended(event: str) -> Outcome:
+        state = JobState("dead", tuple(crashed(0, status="failed", event=f"task web: {event}")))
+        return conclusions.judge_failure(Outcome(FAILS, event), state, 1, None)
+
+    crash = ended("Terminated: Exit Code: 1")
+    excused = "with a placeholder for the key shop/url"
+    yield reading(crash).judged("it may refuse the value", NOT_JUDGED, excused, change=None)
+    same: Any = {"judged_before": ["web"], "unprovided_before": ["the key shop/url"]}
+    yield reading(crash, **same).judged("the base had the same", FAILS, change=None)
+    for name, other in {"another job had it": {"judged_before": []}, "it is new": {"unprovided_before": []}}.items():
+        yield reading(crash, **same | other).judged(name, NOT_JUDGED, excused, change=None)
+    missing = ended("Driver Failure: failed to launch command with executor: file /usr/bin/shop not found")
+    own_faults = {
+        "its program is missing": missing,
+        "its shell finds no program": ended("Terminated: Exit Code: 127"),
+        "it runs out of memory": ended("Terminated: Exit Code: 137, Signal: 9"),
+        "its template is invalid": ended('Killing: Template failed: (dynamic): parse: function "envv" not defined'),
+    }
+    for name, outcome in own_faults.items():
+        yield reading(outcome, {"args": ["${URL}"]}).judged(name, FAILS, change=None)
+    yield reading(missing, {"command": "${PROGRAM}"}).judged("a value names its program", NOT_JUDGED, change=None)
 
 
 def changes() -> Cases:

@@ -28,6 +28,7 @@ from nomad_testkit.report.markdown import Links, markdown_of
 from nomad_testkit.report.model import ClusterRecord, Origin, RunReport, TestRecord
 from nomad_testkit.report.page import render
 from nomad_testkit.results.acceptances import Accepted, utc_today
+from nomad_testkit.results.of_events import of_job
 from nomad_testkit.results.result import DEFECT, ERROR, FAILED, JOB, PASSED, Result
 from nomad_testkit.results.verdict import judge
 from nomad_testkit.substitutions import of_stand_in
@@ -270,6 +271,23 @@ def test_the_first_line_says_that_no_job_was_judged(states: list[str], reservati
     jobs = [JobEvent("nt-1", f"job{number}", "", "", "", state, "") for number, state in enumerate(states)]
     night = with_report(night_with(), jobs=jobs, tests=(TestRecord("a", "passed", subject=JOBS_TEST),))
     assert closing_lines(night)[0].partition(";")[0] == f"passed: 1 test found no failure{reservation}"
+
+
+@pytest.mark.parametrize(
+    ("jobs", "others", "first"),
+    [
+        (["gpu"], [], "failed: nothing broke, but the job gpu cannot be judged; it must not ship"),
+        (["gpu", "csi"], [], "failed: nothing broke, but 2 jobs cannot be judged; it must not ship"),
+        (["gpu"], [defect("dns")], "failed: 2 failures: 1 check, 1 job; it must not ship"),
+    ],
+)
+def test_the_first_line_says_if_only_jobs_cannot_be_judged(jobs: list[str], others: list[Result], first: str) -> None:
+    skipped = [of_job(JobEvent("nt-1", name, "", "", "", "not judged", f"it needs {name}"))[0] for name in jobs]
+    night = night_with()
+    night.first.verdict = judge((), [*skipped, *others], (), (), utc_today(), edited=jobs)
+    lines = closing_lines(night)
+    assert lines[0] == first
+    assert any("accept --all" in line for line in lines) == (len(jobs) > 1)
 
 
 def test_a_job_that_has_failed_is_not_untested() -> None:

@@ -215,7 +215,12 @@ def test_only_a_certain_crash_ends_the_wait(status: str, event: str, restarts: i
 
 def test_a_crash_has_no_excuse_if_the_job_has_worked() -> None:
     event = JobEvent("nt-1", "api", "api.hcl", "", "", "not judged", "with '1'", reason="KeyError", has_crashed=True)
+    event = replace(event, is_excused=True, failures=("KeyError",))
     assert judge((), of_job(event), (), (), TODAY).passed
     (loss,) = judge((), of_job(event), [Result(JOB, "api", PASSED)], (), TODAY).failures
-    assert (loss.cause, loss.details, loss.values) == ("job api now crashes: KeyError", "with '1'", ("not judged",))
+    assert (loss.cause, loss.details, loss.values) == (
+        "job api now crashes: KeyError",
+        "with '1'",
+        ("not judged, and fails: KeyError",),
+    )
     assert of_job(replace(event, failed=True, change="reboot"))[0].cause == "job api crashes after the reboot: KeyError"

@@ -32,7 +32,7 @@ def test_placeholders_are_written_once_and_removed() -> None:
         assert data.fill("web", [KEY, VARIABLE, SECRET])
         assert not data.fill("api", [KEY])
         assert data.fill("api", [Datum("variable", "app", "shop", ("host",))])
-    assert data.placeholders_of("api") == "the key db, the variable app"
+    assert list(map(str, data.placeholders_of("api"))) == ["the key db", "the variable app"]
     cluster.consul.put_key.assert_called_once_with("db", "1", cas=0)
     shop.put_variable.assert_called_with("app", {"host": "1", "user": "1"})
     vault.write.assert_called_once_with("kv/data/a", placeholder="1")

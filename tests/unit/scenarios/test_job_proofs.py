@@ -53,7 +53,12 @@ def starting(name: str = "web", *, rises: bool = False) -> Any:
 def test_the_wait_ends_with_the_last_proof_and_goes_on_if_its_end_has_moved() -> None:
     later = Deadline.after(1e6)
     assert prover(starting(rises=True))._probe(later) == Ok(True)
-    assert prover(starting())._probe(later) == Pending("1 of 1 are not judged yet")
+    settling, unhealthy = starting("api"), starting()
+    settling.has_come_up, settling.look.side_effect = True, None
+    unhealthy.outcome.seen = "check 'up' is failure: 404"
+    assert prover(settling, unhealthy)._probe(later) == Pending(
+        "2 of 2 are not judged yet; web: check 'up' is failure: 404"
+    )
     assert prover(starting())._probe(PAST) == Ok(False)
 
 
@@ -91,7 +96,7 @@ def test_a_job_that_runs_only_once_is_recorded_and_not_run_again(fake: Any) -> N
 def test_a_row_names_the_data_that_its_job_got_or_needs(
     fake: Any, state: str, filled: str, expected: str, says: str
 ) -> None:
-    data = stub(placeholders_of=lambda _: filled, remedy=lambda *_: "add the key db")
+    data = stub(placeholders_of=lambda _: [filled] if filled else [], remedy=lambda *_: "add the key db")
     fake(verdicts, JobData=lambda *_: data)
     Project(state, placeholders=bool(filled)).judged(state, expected, says, change=None)
     assert data.fill.called == bool(filled)
@@ -118,10 +123,10 @@ def test_a_single_path_is_no_list_of_jobs() -> None:
 
 
 def test_the_view_has_the_first_job_of_an_id_even_if_it_is_not_parsed(fake: Any, tmp_path: Path) -> None:
-    fake(view, _in_consul=lambda _: [], _public_files=lambda _: [])
+    fake(view, in_consul=lambda _: [], _public_files=lambda _: [])
     files = [JobFile(tmp_path / folder / "web.nomad") for folder in "ab"]
     (facts,) = view.job_view(stub(), files).sections.values()
-    assert (facts[view.UNPARSED], facts[view.FILE].endswith("a/web.nomad")) == (True, True)
+    assert (view.UNPARSED in facts, facts[view.FILE].endswith("a/web.nomad")) == (True, True)
     assert not view.job_view(stub(), []).context
 
 

@@ -116,18 +116,17 @@ def test_a_job_that_has_started_or_waits_is_tried_again_beside_all_others(outcom
 
 
 @pytest.mark.parametrize(
-    ("states", "edited", "least", "message"),
+    ("states", "least", "message"),
     [
-        ([WORKS, NOT_JUDGED], ["0"], 0.0, ""),
-        ([WORKS, NOT_JUDGED], ["1"], None, "job 1 is new or changed, and cannot be judged"),
-        ([NOT_JUDGED], [], 0.0, "0 of 1 jobs judged"),
-        ([], [], 0.0, "0 of 0 jobs judged"),
-        ([], [], None, ""),
-        ([WORKS, NOT_JUDGED], [], 80.0, "expected 80% or more"),
-        ([FAILS], [], 0.0, "the job 0 fails"),
+        ([WORKS, NOT_JUDGED], 0.0, ""),
+        ([NOT_JUDGED], 0.0, "0 of 1 jobs judged"),
+        ([], 0.0, "0 of 0 jobs judged"),
+        ([], None, ""),
+        ([WORKS, NOT_JUDGED], 80.0, "expected 80% or more"),
+        ([FAILS], 0.0, "the job 0 fails"),
     ],
 )
-def test_a_run_has_to_judge_a_job_and_each_edited_one(states, edited, least, message):
+def test_a_run_has_to_judge_a_job(states, least, message):
     events = [JobEvent("", str(n), str(n), "", "", one, "why", failed=one == FAILS) for n, one in enumerate(states)]
     with pytest.raises(CheckFailed, match=message) if message else nullcontext():
-        rounds.require_judged(events, edited, least)
+        rounds.require_judged(events, least)
