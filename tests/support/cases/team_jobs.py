@@ -88,7 +88,7 @@ WORKING = {
     "web": job("web", SERVE, group=f"count = 2\n{service()}", top='update {\n canary = 1\n min_healthy_time = "1s"\n}'),
     "native": job("native", SERVE, group=service("nomad"), top='namespace = "team"'),
     "worker": job("worker", group=hook("prestart") + hook("poststart") + hook("poststop")),
-    "local": job("local", ON_LOOPBACK, group=service(path=None)),
+    "local": job("local", ON_LOOPBACK, group=PORT),
     "udp": job("udp", f'exec python3 -c \\"{_UDP}\\"', group=service(path=None)),
     "standby": job("standby", SERVE, group=service(path="/leader", more='on_update = "ignore"')),
     "elsewhere": job("elsewhere", top='region = "eu"\ndatacenters = ["eu-1"]'),

@@ -351,6 +351,9 @@ def test_nights_that_keep_no_last_good_one_expect_none(nights: Nights, options: 
 
 def test_the_verdict_counts_the_jobs_that_are_judged(nights: Nights) -> None:
     nights.jobs = {"api": "works", "mail": "not judged"}
+    first = call("nightly", "--target", "aws")
+    assert (first.exit_code, "failed: nothing broke, but the job mail cannot be judged" in first.output) == (1, True)
+    assert call("accept", "--all", "--reason", "It needs a relay.").exit_code == 0
     assert "not tested: 1 of 2 jobs: mail" in call("nightly", "--target", "aws").output
     assert "not tested, as before: 1 of 2 jobs (1 in the report)" in call("nightly", "--target", "aws").output
     assert nights.night(True)["jobs"] == {"judged": 1, "total": 2}
