@@ -172,7 +172,9 @@ def _fixtures() -> str:
         rows.append([f"`{name}`", scope, f"`{_cell(gives)}`", _cell(function.__doc__ or "")])
     return _page(
         "Fixtures",
-        "You can override every fixture in a `conftest.py`. Only what the selected tests use is deployed.",
+        "You can override every fixture in a `conftest.py`. Only what the selected tests use is deployed. Tests that "
+        "override the cluster's inputs differently get a cluster each. An override that ignores an option or an "
+        "environment variable of the run is an error.",
         _table(["fixture", "scope", "type", "description"], rows),
     )
 
@@ -201,9 +203,13 @@ def _settings() -> str:
         "`nomad_example` and `nomad_from_example` are older names of `nomad_infrastructure` and "
         "`nomad_from_infrastructure`, and `nomad_source_images` is another name of `nomad_sources`. They work too, "
         "as do their options and environment variables.",
-        "An empty value counts as none. But an empty option that says what is tested, such as `--nomad-ami`, is a "
-        "usage error, and such an environment variable gets a warning. So does a key in a section or file that pytest "
-        "does not read, and an ini value with a comment or quotes, which stay part of it.",
+        "An empty value counts as none. But an empty option or environment variable that says what is tested or limits "
+        "an AWS account, such as `NOMAD_TESTKIT_AMI`, is a usage error. So is an unknown key or `NOMAD_TESTKIT_*` "
+        "variable, a key in a section or file that pytest does not read, and an ini value with a comment or quotes. "
+        "These do not stop a pytest run that uses none of the fixtures, nor `status`, `down` or `sweep`.",
+        "In TOML, a value may be a string, a number, a boolean or a list, and `nomad_var` and its like may be a table. "
+        "Write a path after `=`, as in `--nomad-report=../report.html`: otherwise pytest looks for its ini file there, "
+        "and the run is refused if that changes the settings.",
         _table(["option, ini key, environment variable", "default", "description"], rows),
         "[`nomad_audit_waivers`](../how-to/red-night.md#waive-a-finding) is only an ini key: "
         f"{_cell(KEYS[WAIVERS].help)}.",

@@ -2,6 +2,7 @@
 
 import io
 import os
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import redirect_stderr, redirect_stdout
@@ -16,11 +17,13 @@ from nomad_testkit.errors import SettingsError, UsageError
 from nomad_testkit.nightly.request import Places, Request
 from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.accepted_file import acceptances_in
-from nomad_testkit.settings import Settings
+from nomad_testkit.settings import Settings, refuse_mistakes
+lazy from nomad_testkit.jobs.files import check_var_files
+lazy from nomad_testkit.jobs.search import job_files
 lazy from nomad_testkit.plugin.asking import configuration
 lazy from nomad_testkit.plugin.audit_hooks import waivers_of
-lazy from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings, row_of
-lazy from nomad_testkit.plugin.usage_hooks import mistyped_suites
+lazy from nomad_testkit.plugin.session import ini_files_of, load_settings, mistakes_in, row_of
+lazy from nomad_testkit.plugin.usage_hooks import no_suite, unknown_marks
 
 SUITE = "nomad_testkit.suite"
 _MEANT = {
@@ -47,7 +50,7 @@ class Project:
     allows_workers: bool
     """Whether the night may choose pytest-xdist's workers."""
     mistakes: Sequence[str] = ()
-    """What the ini files and the command line say in vain."""
+    """The keys of the ini files that the options have replaced."""
     acceptances: Sequence[Accepted] = ()
     row: str = ""
     """The name of the further example that these settings are for; empty for the first."""
@@ -82,6 +85,8 @@ def read_project(request: Request) -> Project:
     settings = load_settings(config)
     _refuse_directories(config)
     # Wrong ones are refused before the build.
+    refuse_mistakes([*mistakes_in(config), *_unknown_suites(request, config, settings)])
+    check_var_files(settings.job_var_file, job_files(settings.jobs))
     waivers_of(config)
     if settings.baseline and settings.baseline.exists():
         read_record(settings.baseline)
@@ -110,8 +115,17 @@ def read_project(request: Request) -> Project:
         conftests=[Path(conftest.__file__) for conftest in conftests],
         plugins=_own_plugins(config),
         allows_workers=_allows_workers(config, settings),
-        mistakes=[*ini_mistakes(config), *mistyped_suites(request.suites, config)],
+        mistakes=[*ini_files_of(config).set_aside],
     )
+
+
+def _unknown_suites(request: Request, config: Any, settings: Settings) -> list[str]:
+    """Report the names of --suite that are neither markers nor marks in the project's own tests."""
+    if not (unknown := list(unknown_marks(request.suites, config))):
+        return []
+    files = [file for path in settings.tests for file in (path, *path.rglob("*.py")) if file.is_file()]
+    used = {name for file in files for name in re.findall(r"\bmark\.(\w+)", file.read_text(errors="replace"))}
+    return [f"option --suite: {no_suite(name)}" for name in unknown if name not in used]
 
 
 def _own_plugins(config: Any) -> list[Path]:

@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from nomad_testkit.errors import SettingsError, errors_as
-from nomad_testkit.plugin.session import ini_files_of, ini_mistakes, load_settings
-from nomad_testkit.settings import Settings, empty_variables, ini_files, mistyped_variables, table
-from nomad_testkit.settings.ini_files import mistyped_keys
+from nomad_testkit.plugin.session import ini_files_of, mistakes_in
+from nomad_testkit.settings import ini_files, mistyped_variables, refuse_mistakes, table
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -32,14 +31,6 @@ class _Asked:
     def pytest_cmdline_main(self, config: pytest.Config) -> int:
         self.config = config
         return 0
-
-
-def ask_pytest(config: pytest.Config) -> tuple[Settings, list[str]]:
-    """Return the settings in force, and those that pytest ignores. Raises SettingsError."""
-    file = config.inipath.name if config.inipath else "the ini values"
-    ignored = [*mistyped_keys(config._get_unknown_ini_keys(), file), *mistyped_variables(os.environ)]
-    ignored += [*empty_variables(os.environ), *ini_mistakes(config)]
-    return load_settings(config), list(dict.fromkeys(ignored))
 
 
 def configuration(*arguments: str) -> pytest.Config:
@@ -86,6 +77,7 @@ def load_project() -> Project:
         ini, options = ini_files_of(config), vars(config.option)
         imported = [Path(name) for name, _ in config.pluginmanager.list_name_plugin() if name.endswith("conftest.py")]
         read = [*filter(Path.exists, ini.files), *imported]
+    refuse_mistakes([*(mistakes_in(config, {}) if related else ini.mistyped(here)), *mistyped_variables(os.environ)])
     from nomad_testkit.plugin.audit_hooks import waivers_of  # after pytest has loaded it as a plugin
 
     settings = ini.settings(options, environ, skip=[one.name for one in table() if one.variable != _STRICT])

@@ -20,6 +20,7 @@ from nomad_testkit.plugin.session import (
     recipe_of,
     usable_settings,
 )
+from nomad_testkit.plugin.variants import current_variant
 from nomad_testkit.plugin.xdist_credentials import ask_for_roles
 
 if TYPE_CHECKING:
@@ -70,9 +71,10 @@ def nomad_target(nomad_settings: Settings, pytestconfig: pytest.Config) -> Itera
 
     record_builds(nomad_settings.ami, *nomad_settings.amis.values())
     ask_for_roles(pytestconfig)
+    variant = current_variant(pytestconfig, "nomad_settings")
     with (
         _refused_without_traceback(),
-        xdist_cluster.target(join_workers(pytestconfig), nomad_settings, progress_of(pytestconfig)) as target,
+        xdist_cluster.target(join_workers(pytestconfig), variant, nomad_settings, progress_of(pytestconfig)) as target,
     ):
         yield target
 
@@ -102,7 +104,9 @@ def nomad_cluster(
     with (
         _refused_without_traceback(),
         _interrupted(pytestconfig),
-        xdist_cluster.cluster(workers, nomad_settings, example, nomad_target, progress) as cluster,
+        xdist_cluster.cluster(
+            workers, current_variant(pytestconfig), nomad_settings, example, nomad_target, progress
+        ) as cluster,
         waits_shown(pytestconfig),
     ):
         if nomad_topology == "separate" and not example.knows_roles and cluster.example is not None:
@@ -175,10 +179,11 @@ def nomad_ami(
         return
     if (recipe := recipe_of(pytestconfig)).template != nomad_template:
         recipe = Recipe(nomad_template)
+    variant = current_variant(pytestconfig, "nomad_settings", "nomad_template", "nomad_target")
     with (
         _refused_without_traceback(),
         _interrupted(pytestconfig),
-        xdist_cluster.ami(workers, nomad_settings, recipe, nomad_target, progress) as ami,
+        xdist_cluster.ami(workers, variant, nomad_settings, recipe, nomad_target, progress) as ami,
     ):
         yield ami
 

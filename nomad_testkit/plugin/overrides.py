@@ -1,13 +1,10 @@
-"""Find options that a fixture overridden in conftest.py ignores.
-
-They are a warning. Only an ignored limit of an AWS account is an error: the run would spend or expose what the user
-forbade.
-"""
+"""Find options that a fixture overridden in conftest.py ignores; the run would test something else than they say."""
 
 import re
 import warnings
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from nomad_testkit.errors import ExampleError
@@ -16,7 +13,15 @@ from nomad_testkit.settings import AGENTS, EC2_OPTIONS, Settings
 if TYPE_CHECKING:
     import pytest
 
-WATCHED = ("nomad_settings", "nomad_example", "nomad_target", "nomad_cluster", "nomad_ami", "nomad_fault_seed")
+WATCHED = (
+    "nomad_settings",
+    "nomad_example",
+    "nomad_target",
+    "nomad_cluster",
+    "nomad_ami",
+    "nomad_template",
+    "nomad_fault_seed",
+)
 _FOR_THIS_RUN = ("option", "environment variable")
 """Sources of settings that the user chose for this run. A conftest.py may override those of an ini file."""
 _APPLIED_BY = {
@@ -24,12 +29,9 @@ _APPLIED_BY = {
     "nomad_cluster": re.compile(r"keep|timeout"),
 }
 """The settings that a fixture applies without a trace in its value."""
-_LIMITS_AWS = re.compile(r"option --nomad-aws-(account|budget|max-time|source-cidr|vpc|endpoint-url)\b")
 
 
-def warn(
-    config: pytest.Config, nodeid: str, location: tuple[str, int], text: str, kind: type[Warning] = DeprecationWarning
-) -> None:
+def warn(config: pytest.Config, nodeid: str, location: tuple[str, int], text: str, kind: type[Warning]) -> None:
     """Add a warning to pytest's summary, also that of xdist's controller; ``-W error`` does not make it an error."""
     file, line = location
     warning = warnings.WarningMessage(kind(text), kind, file, line)
@@ -37,9 +39,16 @@ def warn(
     config.hook.pytest_warning_recorded.call_historic(kwargs=arguments)
 
 
-def limits_aws(ignored: str) -> bool:
-    """Whether a limit is among the ignored options that the user set for an AWS account in this run."""
-    return any(_LIMITS_AWS.match(line) for line in ignored.splitlines())
+def ignored_template(value: Any, asked: Path | None, where: str) -> str | None:
+    """Return an error if an overridden `nomad_template` ignores the option, or else None."""
+    if not asked or (value is not None and Path(value).resolve() == asked.resolve()):
+        return None
+    found = f"option --nomad-template: asked for {asked}, but nomad_template, overridden at {where}, gives {value}"
+    return f"{found}\n{_remedy('nomad_template')}"
+
+
+def _remedy(fixture: str) -> str:
+    return f"Leave the option out, or let {fixture} take the original {fixture} as an argument and change that."
 
 
 def ignored_options(fixture: str, value: Any, settings: Settings, where: str, arguments: Collection[str]) -> str | None:
@@ -62,8 +71,7 @@ def ignored_options(fixture: str, value: Any, settings: Settings, where: str, ar
         ]
     if not wrong:
         return None
-    remedy = f"Leave the option out, or let {fixture} take the original {fixture} as an argument and change that."
-    return "\n".join([*wrong, remedy])
+    return "\n".join([*wrong, _remedy(fixture)])
 
 
 def _without_secrets(

@@ -28,7 +28,6 @@ from nomad_testkit.plugin.session import (
     SETTINGS,
     Excused,
     LeftToNight,
-    ini_mistakes,
     is_night,
     redacted,
 )
@@ -88,6 +87,8 @@ def pytest_runtest_makereport(
     from nomad_testkit.plugin import judging
     from nomad_testkit.report.collector import as_event
 
+    if call.excinfo is not None and isinstance(error := call.excinfo.value, pytest.FixtureLookupError):
+        error.args = (error.msg or f"fixture {error.argname!r} not found",)  # pytest's are the name and the request
     raised = judging.raised_in(item, call)  # before the chain of errors is cut
     report = yield
     # In the teardown of its last test the cluster is only among the test's arguments.
@@ -221,9 +222,8 @@ class Reporter:
         from nomad_testkit.plugin.substitution_hooks import substitutions_of  # after pytest has loaded it as a plugin
 
         result = yield
-        used = self._collector is not None
         unseen = self._collector.unseen() if self._collector is not None else []
-        for line in (*(_mistyped_keys(self._config) if used else ()), *unseen):
+        for line in unseen:
             terminalreporter.write_line(f"nomad_testkit: {line}")
         # `nightly` prints them itself, after its own verdict, and knows what has worked on them before.
         substituted = [] if self._request.substitutions else substitutions_of(self._config)
@@ -293,13 +293,6 @@ class Reporter:
                     RunHistory().append(runs)
             except TestkitError as error:
                 self._said.append(str(error))
-
-
-def _mistyped_keys(config: pytest.Config) -> list[str]:
-    try:
-        return ini_mistakes(config)
-    except SettingsError:  # the tests have reported it
-        return []
 
 
 def _phase(report: pytest.TestReport) -> PhaseFacts:

@@ -14,9 +14,18 @@ from typing import TYPE_CHECKING, Any, TextIO
 import pytest
 
 from nomad_testkit.errors import ExampleError, SettingsError, errors_as, near_miss
+from nomad_testkit.plugin.lost_ini import given_paths, lost_ini
 from nomad_testkit.plugin.night_request import request_of
-from nomad_testkit.settings import STARTS, VARIABLES, Settings
-from nomad_testkit.settings.ini_files import KEYS, IniFiles, own_ini, read_keys
+from nomad_testkit.settings import (
+    STARTS,
+    VARIABLES,
+    Settings,
+    empty_variables,
+    mistyped_variables,
+    refuse_mistakes,
+    table,
+)
+from nomad_testkit.settings.ini_files import KEYS, IniFiles, mistyped_keys, own_ini, read_keys
 from nomad_testkit.settings.template_options import with_template_options
 
 if TYPE_CHECKING:
@@ -28,11 +37,16 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 SETTINGS = pytest.StashKey[Settings | SettingsError]()
+ENVIRON = pytest.StashKey[Mapping[str, str]]()
+"""The environment at the session's start; tests may change it."""
+_MISTAKES = pytest.StashKey[list[str]]()
 WORKERS = pytest.StashKey["WorkerGroup"]()
 FINISHING = pytest.StashKey[pytest.Session]()
 """The session, once it is finishing."""
 ASKED_FOR = pytest.StashKey[tuple[str, ...]]()
 """The topologies of the current test's marks."""
+CURRENT_TEST = pytest.StashKey[pytest.Item]()
+"""The test that is running, for the session's fixtures that it is the first to use."""
 FINDINGS = pytest.StashKey[list[dict[str, Any]]]()
 """The entries of an audit that a test has recorded."""
 RESULTS = pytest.StashKey["list[Result]"]()
@@ -61,31 +75,53 @@ class LeftToNight(Excused):
 
 def ini_files_of(config: pytest.Config, *, with_own: bool = True) -> IniFiles:
     """Return pytest's file as pytest has read it, and nomad-testkit.ini unless -c names a file. Raise SettingsError."""
-    files: dict[Path, Callable[[str], object]] = {
-        config.inipath or Path.cwd() / "the ini file": partial(_ini_value, config)
-    }
     start = config.invocation_params.dir
-    here = start if start.is_relative_to(config.rootpath) else config.rootpath
+    # pytest gives each key of TOML one type, while users may write 3 as well as "3".
+    toml = read_keys(config.inipath) if config.inipath and config.inipath.suffix == ".toml" else None
+    files: dict[Path, Callable[[str], object]] = {
+        config.inipath or start / "the ini file": partial(_ini_value, config, toml)
+    }
+    # Without the paths of tests, only the value of an option can have moved pytest's root directory.
+    is_elsewhere = (given_paths(config) or config.option.rootdir) and not start.is_relative_to(config.rootpath)
+    here = config.rootpath if is_elsewhere else start
     if with_own and not config.option.inifilename and (own := own_ini(here, config.inipath)):
         files[own] = (read_keys(own) or {}).get
     return with_template_options(IniFiles(files), vars(config.option), start)
 
 
-def _ini_value(config: pytest.Config, key: str) -> object:
+def _ini_value(config: pytest.Config, toml: Mapping[str, object] | None, key: str) -> object:
     """Return the value of an ini key. pytest's -o overrides the file, also if the two use different names."""
-    overridden = {text.partition("=")[0] for text in config.getoption("override_ini", None) or ()}
-    if key not in overridden and any(KEYS.get(other) is KEYS[key] for other in overridden):
+    overridden = _overridden_keys(config)
+    if key in overridden:
+        return config.getini(key)
+    if any(KEYS.get(other) is KEYS[key] for other in overridden):
         return None
-    return config.getini(key)
+    return config.getini(key) if toml is None else toml.get(key)
 
 
-def ini_mistakes(config: pytest.Config) -> list[str]:
-    """Report what the ini files set in vain; with -c, other files are not meant to be read. Raise SettingsError."""
-    return ini_files_of(config).mistyped(None if config.option.inifilename else config.invocation_params.dir)
+def _overridden_keys(config: pytest.Config) -> set[str]:
+    return {text.partition("=")[0] for text in config.getoption("override_ini", None) or ()}
+
+
+def mistakes_in(config: pytest.Config, environ: Mapping[str, str] = os.environ) -> list[str]:
+    """Report the keys and variables that a session would ignore, and so test something else. Raise SettingsError."""
+
+    def registered(key: str) -> bool:
+        return key in config._parser._inidict
+
+    folder = None if config.option.inifilename else config.invocation_params.dir  # with -c, no other file is meant
+    return [
+        *lost_ini(config),
+        *ini_files_of(config).mistyped(folder, registered),
+        *mistyped_keys((key for key in _overridden_keys(config) if not registered(key)), "the option -o"),
+        *mistyped_variables(environ),
+        *empty_variables(environ, vars(config.option)),
+    ]
 
 
 def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ, *, with_own: bool = True) -> Settings:
     """Combine the options, the environment and the ini files of a session. Raises SettingsError."""
+    refuse_mistakes(lost_ini(config, "--nomad-"))
     ini = ini_files_of(config, with_own=with_own)
     skipped = STARTS if config.getoption("nomad_own_start", False) else ()
     unread = {variable for variable, setting in VARIABLES.items() if setting.name in skipped}
@@ -103,6 +139,15 @@ def load_settings(config: pytest.Config, environ: Mapping[str, str] = os.environ
 
         return with_region(with_sensitive(as_stored(settings, Path(settings.example))))
     return settings
+
+
+def with_absolute_paths(settings: Settings, start: Path) -> Settings:
+    """Resolve the relative paths of the settings, since a test may change the current directory."""
+    values = {setting.name: getattr(settings, setting.name) for setting in table()}
+    paths: dict[str, Any] = {name: start / value for name, value in values.items() if isinstance(value, Path)}
+    if settings.example and (start / settings.example).is_dir():
+        paths["example"] = str(start / settings.example)
+    return replace(settings, **paths)
 
 
 def row_of(config: pytest.Config) -> str:
@@ -129,10 +174,16 @@ def recipe_of(config: pytest.Config) -> Recipe:
 
 
 def usable_settings(config: pytest.Config) -> Settings:
-    """Return the settings. Raise pytest.UsageError if they are invalid."""
+    """Return the settings. Raise pytest.UsageError if they are invalid, or if a key or variable would be ignored."""
     settings = config.stash[SETTINGS]
     if isinstance(settings, SettingsError):
         raise pytest.UsageError(str(settings))
+    try:
+        if _MISTAKES not in config.stash:  # a night has checked them itself, with the user's options
+            config.stash[_MISTAKES] = [] if is_night(config) else mistakes_in(config, config.stash[ENVIRON])
+        refuse_mistakes(config.stash[_MISTAKES])
+    except SettingsError as error:
+        raise pytest.UsageError(str(error)) from None
     return settings
 
 

@@ -3,7 +3,7 @@
 Nothing here imports pytest: its items are passed in.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import CodeType
 from typing import TYPE_CHECKING, Any
@@ -114,13 +114,13 @@ def used_by(item: Any) -> str | None:
     return params.get(MARKER) or unmarked(item.config)
 
 
-def sort_by_topology(items: list[Any]) -> list[str]:
-    """Sort tests by topology, and return the topologies in use in the same order."""
-    topologies = {used_by(item) for item in items}
-    used = [name for name in (*TOPOLOGIES, CONNECTED) if name in topologies]
+def sort_by_cluster(items: list[Any], variant_of: Callable[[Any], str]) -> dict[Any, str]:
+    """Sort tests by topology, and then by variant. Return the name of the cluster of each test that uses one."""
+    clusters = {item: (topology, variant_of(item)) for item in items if (topology := used_by(item))}
+    used = sorted(dict.fromkeys(clusters.values()), key=lambda cluster: (*TOPOLOGIES, CONNECTED).index(cluster[0]))
     if len(used) > 1:
-        items.sort(key=lambda item: used.index(topology) if (topology := used_by(item)) else 0)
-    return used
+        items.sort(key=lambda item: used.index(clusters[item]) if item in clusters else 0)
+    return {item: "-".join(filter(None, cluster)) for item, cluster in clusters.items()}
 
 
 def groups(items: list[Any]) -> dict[int, str]:

@@ -25,7 +25,9 @@ if TYPE_CHECKING:
 _RECOVERS = 120.0
 
 
-def target(workers: WorkerGroup, settings: Settings, progress: Progress) -> AbstractContextManager[Source]:
+def target(
+    workers: WorkerGroup, variant: str, settings: Settings, progress: Progress
+) -> AbstractContextManager[Source]:
     """Open the run's target, or use another worker's, or that of the setting `attach`."""
     from nomad_testkit.targets import attach_target, open_target
 
@@ -35,7 +37,7 @@ def target(workers: WorkerGroup, settings: Settings, progress: Progress) -> Abst
         return attached_target(settings)
 
     return workers.shared(
-        "target",
+        f"target-{variant}" if variant else "target",
         lambda: open_target(settings, progress=progress),
         describe=lambda opened: opened.describe(),
         attach=attach_target,
@@ -44,9 +46,9 @@ def target(workers: WorkerGroup, settings: Settings, progress: Progress) -> Abst
 
 
 def cluster(
-    workers: WorkerGroup, settings: Settings, example: Example, opened: Target, progress: Progress
+    workers: WorkerGroup, variant: str, settings: Settings, example: Example, opened: Target, progress: Progress
 ) -> AbstractContextManager[Cluster]:
-    """Deploy an example, or use the cluster that another worker has deployed from the same example.
+    """Deploy an example, or use the cluster that another worker has deployed from the same example and variant.
 
     With the setting `attach`, use that cluster, whatever the example.
     """
@@ -70,7 +72,7 @@ def cluster(
             yield attached
 
     return workers.shared(
-        f"cluster-{identity(example)}",
+        f"cluster-{identity(example)}{variant}",
         lambda: deployed(settings, example, target=opened, progress=progress),
         describe=lambda made: made.describe(),
         attach=attach,
@@ -109,7 +111,9 @@ def catch_up(shared: Cluster) -> None:
 
 
 @contextmanager
-def ami(workers: WorkerGroup, settings: Settings, recipe: Recipe, opened: Target, progress: Progress) -> Iterator[str]:
+def ami(
+    workers: WorkerGroup, variant: str, settings: Settings, recipe: Recipe, opened: Target, progress: Progress
+) -> Iterator[str]:
     """Build an AMI with Packer, or use another worker's, or that of the setting `ami`."""
     from nomad_testkit.amis.build import BuiltAmi
 
@@ -117,7 +121,7 @@ def ami(workers: WorkerGroup, settings: Settings, recipe: Recipe, opened: Target
         yield settings.ami
         return
     with workers.shared(
-        "ami",
+        f"ami-{variant}" if variant else "ami",
         lambda: recipe.built(settings, target=opened, progress=progress),
         describe=asdict,
         attach=lambda description: nullcontext(BuiltAmi(**description)),

@@ -1,11 +1,12 @@
 """Find and read a repository's settings: those in pytest's configuration file, then those in nomad-testkit.ini."""
 
 import json
-import logging
 import os
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,12 +16,10 @@ from nomad_testkit.errors import SettingsError, did_you_mean
 from nomad_testkit.settings import Setting, Settings, one_spelling, table
 lazy from nomad_testkit.files.toml import parse_toml
 
-logger = logging.getLogger(__name__)
-
 WAIVERS = "nomad_audit_waivers"
 REVIEW_IGNORE = "nomad_review_ignore"
 _LINE = re.compile(r"""^[ \t]*\[(?P<section>[^\n"']+)\][ \t]*(?:[#;].*)?$|^(?P<key>[\w-]+)\s*[=:]""", re.MULTILINE)
-_WAIVER_KEY = re.compile(r"(nomad|audit)[\w-]*waivers?|waivers")
+_WAIVER_KEY = re.compile(r"(nomad|audit)[\w-]*waivers?")
 _OWN_SECTION = re.compile(r"(tool[.:])?nomad[-_]testkit")
 """Where users expect the settings, by the habit of other tools."""
 _COMMENT = re.compile(r"\s[#;]")
@@ -72,21 +71,21 @@ class IniFiles:
     def find(cls, folder: Path) -> IniFiles:
         """Read the files that apply in a folder, without running any of its code. Raise SettingsError."""
         found = next(filter(None, map(pytest_file, (folder, *folder.parents))), None)
-        files = cls({file: (read_keys(file) or {}).get for file in (found, own_ini(folder, found)) if file})
-        for line in files.mistyped(folder):
-            logger.warning("%s", line)
-        return files
+        return cls({file: (read_keys(file) or {}).get for file in (found, own_ini(folder, found)) if file})
 
-    def mistyped(self, folder: Path | None = None) -> list[str]:
-        """Report keys that look like settings and are ignored, and values with a comment or quotes.
+    def mistyped(self, folder: Path | None = None, registered: Callable[[str], bool] | None = None) -> list[str]:
+        """Report keys that look like settings and would be ignored, and values with a comment or quotes.
 
         With a `folder`, files that pytest does not choose are searched too: those in it, and beside the chosen ones.
+        `registered` recognizes the keys of other plugins; by default, those that a conftest.py adds.
         """
-        lines = list(self.set_aside)
+        lines: list[str] = []
         chosen = list(filter(os.path.isfile, self.files))
         for file in chosen:
             keys = read_keys(file) or {}
-            lines += mistyped_keys(keys.keys() - KEYS.keys(), file.name)
+            is_foreign = registered or partial(_is_added_by_conftest, file.parent, folder or file.parent)
+            unknown = [key for key in keys if key not in KEYS and not is_foreign(key)]
+            lines += mistyped_keys(unknown, file.name)
             lines += _odd_values(keys, file)
             lines += _unread_keys(file, None)
         places = dict.fromkeys([*(file.parent for file in chosen), folder] if folder else [])
@@ -115,12 +114,21 @@ class IniFiles:
         return key, [], Path("the ini file")
 
     def _texts(self, key: str, file: Path) -> list[str]:
-        value = self.files[file](key) or []
+        setting, value = KEYS[key], self.files[file](key) or []
         if isinstance(value, str):
-            value = value.splitlines() if KEYS[key].repeatable else [value]
+            value = value.splitlines() if setting.repeatable else [value]
+        elif isinstance(value, dict) and setting.repeatable and "=" in str(setting.metavar):
+            value = [
+                f"{name}={text if isinstance(text, str) else json.dumps(text, default=str)}"
+                for name, text in value.items()
+            ]
         if not (isinstance(value, list) and all(isinstance(one, str) for one in value)):
-            raise SettingsError(f"{key} in {file.name}: expected a string or a list of strings")
-        return KEYS[key].texts(value)
+            raise SettingsError(f"{key} in {file.name}: expected a string, a number, a boolean or a list of these")
+        if len(value) > 1 and not setting.repeatable:
+            if "," not in str(setting.metavar):
+                raise SettingsError(f"{key} in {file.name}: expected one value, found a list of {len(value)}")
+            value = [",".join(value)]
+        return setting.texts(value)
 
     def paths(self, key: str, *, folders: bool = False) -> list[Path]:
         """Return the paths of a key, which are relative to its file. Raise SettingsError if one does not exist."""
@@ -184,7 +192,7 @@ def read_keys(file: Path) -> dict[str, object] | None:
         else:
             keys = iniconfig.IniConfig(file, text).sections.get("tool:pytest" if file.suffix == ".cfg" else "pytest")
         if keys is not None:
-            return {key: value if isinstance(value, list | dict) else str(value) for key, value in keys.items()}
+            return {key: _as_text(value) for key, value in keys.items()}
         if file.name == OWN_INI:
             raise ValueError("expected the section [pytest]")
     except (OSError, ValueError, AttributeError, iniconfig.ParseError) as error:
@@ -192,6 +200,23 @@ def read_keys(file: Path) -> dict[str, object] | None:
             why = f"line {error.lineno + 1}: {error.msg}" if isinstance(error, iniconfig.ParseError) else error
             raise SettingsError(f"cannot read {file}: {why}") from error
     return None
+
+
+def _as_text(value: object) -> object:
+    """Return a value of TOML as an ini file would have it; a table stays as it is."""
+    if isinstance(value, list):
+        return [_as_text(item) for item in value]
+    if isinstance(value, bool):
+        return str(value).lower()
+    return value if isinstance(value, dict) else str(value)
+
+
+def _is_added_by_conftest(root: Path, here: Path, key: str) -> bool:
+    """Return whether a project registers a key for its own use, without running its code."""
+    added = re.compile(rf"""addini\(\s*(name\s*=\s*)?["']{re.escape(key)}["']""")
+    with suppress(OSError):
+        return any(added.search(file.read_text(errors="replace")) for file in conftests(root, here))
+    return False
 
 
 def _sections_of(file: Path) -> tuple[str, ...]:
@@ -211,9 +236,9 @@ def _unread_keys(file: Path, instead: Path | None) -> Iterator[str]:
     for line in _LINE.finditer(text):
         section, key = (line["section"] or section).strip(), line["key"]
         if key and (meant := _meant_key(key, section)):
-            found = f"found {key} in {file.name}, which is ignored"
+            found = f"found {key} in {file.name}, where it has no effect"
             if instead:
-                yield f"{found}; pytest reads only {instead}"
+                yield f"{found}; pytest reads only {instead}, so move it there"
             elif section not in read:
                 yield f"{found}; expected {meant} in [{read[0]}], not in [{section}]"
 
@@ -222,7 +247,7 @@ def _meant_key(key: str, section: str) -> str | None:
     """Return the setting that a key in any section stands for, or None if it belongs to another tool."""
     if key in KEYS:
         return key
-    if _WAIVER_KEY.fullmatch(key):
+    if _WAIVER_KEY.fullmatch(key) or (key == "waivers" and re.search("nomad|pytest", section)):
         return WAIVERS
     if not _OWN_SECTION.fullmatch(section):
         return None
@@ -240,9 +265,12 @@ def _odd_values(keys: Mapping[str, object], file: Path) -> Iterator[str]:
             if KEYS[key].repeatable and not KEYS[key].listed and (pair := re.match(r"([\w:-]+)\s*=\s*(.*)", text)):
                 name, value = f"{pair[1]} of {key}", pair[2]
             if _COMMENT.search(value):
-                yield f"found a comment after {name} in {file.name}, which is part of the value; give it its own line"
+                yield (
+                    f"found a comment after {name} in {file.name}, which would be part of the value; give it its own "
+                    "line, or give such a value as an option or in a var file"
+                )
             elif _QUOTED.fullmatch(value):
-                yield f"found quotes around {name} in {file.name}, which are part of the value; ini files need none"
+                yield f"found quotes around {name} in {file.name}, which would be part of the value; remove them"
 
 
 def conftests(root: Path, here: Path) -> list[Path]:
@@ -267,12 +295,13 @@ def mistyped_keys(unknown: Iterable[str], file: str) -> Iterator[str]:
     """Report those of an ini file's unknown keys that look like settings.
 
     >>> list(mistyped_keys(["NOMAD_CLIENTS", "asyncio_mode"], "tox.ini"))
-    ['found NOMAD_CLIENTS in tox.ini, which is ignored; did you mean nomad_clients?']
+    ['found the unknown key NOMAD_CLIENTS in tox.ini; did you mean nomad_clients?']
     """
     for key in sorted(unknown):
         plain = key.lower().lstrip("-").replace("-", "_").replace("nomad_testkit_", "nomad_")
         if plain != WAIVERS and re.search(r"wa[iy]?ve?r|wiave", plain):
-            yield f"found {key} in {file}, which is ignored; did you mean {WAIVERS}?"
+            yield f"found the unknown key {key} in {file}; did you mean {WAIVERS}?"
         elif plain.startswith("nomad"):
             hint = f"; did you mean {plain}?" if plain in KEYS else did_you_mean(plain, KEYS)
-            yield f"found {key} in {file}, which is ignored{hint}"
+            hint = hint or "; `nomad-testkit config show --all` lists the settings"
+            yield f"found the unknown key {key} in {file}{hint}"

@@ -146,7 +146,10 @@ def _task(review: Review, first: ExampleRun, checkout: Path, amis: Mapping[str, 
     if "TMPDIR" in environ:  # it may be relative
         environ["TMPDIR"] = tempfile.gettempdir()
     for variable in VARIABLES.keys() & environ.keys():
-        environ[variable] = "" if VARIABLES[variable].name in left_out else moved(environ[variable])
+        if VARIABLES[variable].name in left_out:
+            del environ[variable]
+        else:
+            environ[variable] = moved(environ[variable])
 
     settings["artifacts"] = str(places.artifacts)  # also if its other settings cannot be read
     # A branch that leaves AWS must not have its base deployed there.

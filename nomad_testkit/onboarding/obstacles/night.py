@@ -26,7 +26,7 @@ from nomad_testkit.onboarding.project_needs import project_needs
 from nomad_testkit.onboarding.repository.builds import ami_architecture
 from nomad_testkit.onboarding.repository.reading import this_architecture
 from nomad_testkit.provision.terraform.settings import with_region, with_sensitive
-from nomad_testkit.settings import Settings
+from nomad_testkit.settings import Settings, empty_variables, mistyped_variables, refuse_mistakes
 from nomad_testkit.settings.ini_files import WAIVERS, IniFiles, conftests, refuse_foreign
 
 
@@ -36,6 +36,7 @@ def review_night(root: Path, progress: Progress) -> Review:
     try:
         review.ini = IniFiles.find(root)
         refuse_foreign(review.ini.files, root)
+        refuse_mistakes([*review.ini.mistyped(root), *mistyped_variables(os.environ), *empty_variables(os.environ, {})])
         settings = with_sensitive(review.ini.settings({}, os.environ))
     except (TestkitError, OSError) as error:
         review.add("settings", str(error))

@@ -37,8 +37,8 @@ def made_by_mmdebstrap(release: str, archive: Path, *packages: str, hook: str = 
 
 
 def ubuntu_mirror() -> str:
-    """Return NOMAD_TESTKIT_UBUNTU_MIRROR, or else the mirror that mmdebstrap would take, whose keys it lacks."""
-    if named := os.environ.get("NOMAD_TESTKIT_UBUNTU_MIRROR"):
+    """Return TESTS_UBUNTU_MIRROR, or else the mirror that mmdebstrap would take, whose keys it lacks."""
+    if named := os.environ.get("TESTS_UBUNTU_MIRROR"):
         return named
     command = ["mmdebstrap", "--simulate", "--verbose", "noble", os.devnull]
     said = subprocess.run(command, capture_output=True, text=True, check=False).stderr

@@ -148,7 +148,7 @@ def test_a_file_alone_sends_no_command_to_aws(option: str | None, expected: tupl
         (OWN, "[pytest]\nnomad_template = gone", f"nomad_template in {OWN}: found 'gone'"),
         (OWN, "[nomad]\nnomad_egress = true", f"{OWN}: expected the section [pytest]"),
         (OWN, "[pytest]\nnomad_egress", f"{OWN}: line 2"),
-        ("pyproject.toml", "[tool.pytest]\nnomad_users = [1]", "nomad_users in pyproject.toml: expected a string"),
+        ("pyproject.toml", "[tool.pytest]\nnomad_users = [[1]]", "nomad_users in pyproject.toml: expected a string"),
         ("pyproject.toml", "[tool.pytest]\nnomad_egress = yes", "pyproject.toml: Invalid value (at line 2"),
     ],
 )

@@ -9,7 +9,6 @@ from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.cli import main
 from nomad_testkit.cli.options import option_of
 from nomad_testkit.errors import UsageError
-from nomad_testkit.nightly.preflight import preflight
 from nomad_testkit.nightly.project import Project, read_project
 from nomad_testkit.nightly.request import Request
 from nomad_testkit.settings.ini_files import KEYS
@@ -66,14 +65,16 @@ def test_builds_replace_the_template(root: Path) -> None:
 @pytest.mark.parametrize(
     ("ini", "line", "said"),
     [
+        ("[pytest]", "--suite audit --suite cluster", "there is no suite cluster; expected one of "),
+        ("[pytest]\nnomad_jobs = below/web.nomad.hcl", "--job-var-file b.vars", "found imgae, which no job declares"),
         ("[tool:pytest]\nnomad_clients = 1", "", "expected nomad_clients in [pytest], not in [tool:pytest]"),
         ("[pytest]", "--suite collocated", "there is no suite collocated; did you mean colocated?"),
     ],
 )
-def test_what_is_said_in_vain_is_reported_before_the_build(ini: str, line: str, said: str, root: Path) -> None:
-    lines: list[str] = []
-    preflight(project_of(root, ini, line), ["ami"], lines.append)
-    assert [said in line for line in lines] == [True]
+def test_what_is_said_in_vain_is_refused_before_the_build(ini: str, line: str, said: str, root: Path) -> None:
+    (root / "below/b.vars").write_text("imgae = 1")
+    with pytest.raises(UsageError, match=re.escape(said)):
+        project_of(root, ini, line)
 
 
 @pytest.mark.parametrize(

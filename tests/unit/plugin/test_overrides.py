@@ -12,7 +12,7 @@ from support.fakes.recording_host import RecordingHost
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.examples.example import Example
 from nomad_testkit.examples.roles import Roles
-from nomad_testkit.plugin.overrides import WATCHED, ignored_options, limits_aws
+from nomad_testkit.plugin.overrides import WATCHED, ignored_options, ignored_template
 from nomad_testkit.settings import Settings
 
 COLOCATED, SEPARATE = "nomad-consul-colocated-cluster", "nomad-consul-separate-cluster"
@@ -73,9 +73,15 @@ def test_an_option_without_a_trace_is_told_unless_the_override_can_know_it(
     (name,) = settings.sources
     told = ignored_options(fixture, value, settings, "x:1", {"tmp_path"})
     assert str(told).startswith(f"option --nomad-{name.replace('_', '-')}: {fixture}, overridden at x:1, ignores it")
-    assert limits_aws(str(told)) == (name == "aws_budget")
     assert ignored_options(fixture, value, settings, "x:1", {fixture}) is None
     assert ignored_options(fixture, value, settings, "x:1", {"nomad_settings"}) is None
+
+
+@pytest.mark.parametrize(
+    ("value", "asked", "is_wrong"), [("a", "b", True), (None, "b", True), ("b", "b", False), ("a", "", False)]
+)
+def test_an_overridden_template_has_to_be_the_options(value: str | None, asked: str, is_wrong: bool) -> None:
+    assert bool(ignored_template(value, Path(asked) if asked else None, "x:1")) == is_wrong
 
 
 CONFTEST = """
@@ -93,14 +99,12 @@ def nomad_target():
 
 
 @pytest.mark.ci
-def test_an_ignored_option_is_a_warning_whatever_the_filters_say(
-    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_ignored_option_is_an_error(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     deployments_alone(pytester, monkeypatch)
     pytester.makeconftest(CONFTEST)
     pytester.makepyfile("def test_it(nomad_example): pass\n\ndef test_another(nomad_example): pass")
-    result = run(pytester, "--nomad-example", SEPARATE, "-W", "error::DeprecationWarning")
-    result.assert_outcomes(passed=2)
+    result = run(pytester, "--nomad-example", SEPARATE)
+    result.assert_outcomes(errors=2)
     result.stdout.fnmatch_lines([f"*asked for {SEPARATE}, but nomad_example, overridden at *conftest.py:*"])
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from nomad_testkit.errors import SettingsError
 from nomad_testkit.nightly.request import infrastructure_options
-from nomad_testkit.plugin.session import ini_mistakes, load_settings
-from nomad_testkit.settings import Settings, mistyped_variables
+from nomad_testkit.plugin.session import load_settings, mistakes_in
+from nomad_testkit.settings import Settings
 
 pytestmark = pytest.mark.ci
 
@@ -17,7 +17,7 @@ NEW, OLD = "NOMAD_TESTKIT_INFRASTRUCTURE", "NOMAD_TESTKIT_EXAMPLE"
 def loaded(pytester: pytest.Pytester, options: str, environ: dict[str, str], ini: str, own: str = "") -> Settings:
     pytester.makefile(".ini", **{"pytest": f"[pytest]\n{ini}", "nomad-testkit": f"[pytest]\n{own}"})
     config = pytester.parseconfig(*shlex.split(options))
-    assert [*ini_mistakes(config), *mistyped_variables(environ)] == []
+    assert mistakes_in(config, environ) == []
     return load_settings(config, environ)
 
 

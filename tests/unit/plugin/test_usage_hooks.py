@@ -16,10 +16,6 @@ SUITE = "the bundled suites run only with --pyargs nomad_testkit.suite"
         ("--region=own --unrelated", []),
         ("-m colocated", [SUITE]),
         ("-m collocated", ["there is no suite collocated; did you mean colocated?", SUITE]),
-        (
-            "-m collocated --pyargs nomad_testkit.suite.test_ami",
-            ["there is no suite collocated; did you mean colocated?"],
-        ),
         ("-m slow", []),
     ],
 )
