@@ -167,7 +167,12 @@ def _shown(review: Review) -> list[str]:
     obstacles = [one for one in review.obstacles if not one.only_skips]
     lines = [*review.validated, *(f"not validated: {line}" for line in review.unvalidated)]
     if skipping := [one for one in review.obstacles if one.only_skips]:
-        lines += ["", "a night can run without these jobs:", "", *_numbered(skipping)]
+        lines += [
+            "",
+            "the first night fails until you provide for these jobs, or accept that they are skipped:",
+            "",
+            *_numbered(skipping),
+        ]
     if not obstacles and (review.unvalidated or not review.is_complete):
         return [*lines, "the other checks passed, but the night may still stop at what was not validated or checked"]
     if not obstacles and review.has_placeholders:

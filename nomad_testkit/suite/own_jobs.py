@@ -12,6 +12,7 @@ from nomad_testkit.downloads.agents.versions import is_newer
 from nomad_testkit.jobs.search import SUFFIXES
 from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.example_jobs import jobs_of_example
+from nomad_testkit.plugin.session import is_night
 from nomad_testkit.provision.terraform.jobs import rendered_jobs
 from nomad_testkit.results.result import JOB
 from nomad_testkit.scenarios.jobs.options import JobOptions
@@ -75,10 +76,10 @@ def provide_for(request: pytest.FixtureRequest, cluster: Cluster, jobs: Sequence
             request.node.stash[_VAULT] = request.getfixturevalue("nomad_vault")
 
 
-def has_job_settings(settings: Settings) -> bool:
-    """Return whether a project says which jobs it has, or what they need."""
+def wants_proof(request: pytest.FixtureRequest, settings: Settings) -> bool:
+    """Return whether this is a night, or the project says which jobs it has or what they need."""
     needs = (settings.job_pre_script, settings.job_placeholders, settings.job_check, settings.job_once)
-    return bool(settings.jobs) or any(needs)
+    return is_night(request.config) or bool(settings.jobs) or any(needs)
 
 
 def job_options(request: pytest.FixtureRequest, settings: Settings, jobs: Sequence[JobFile]) -> JobOptions:

@@ -50,7 +50,7 @@ from nomad_testkit.scenarios.jobs.verdicts import require_working
 from nomad_testkit.scenarios.sizes import missing_hosts
 from nomad_testkit.suite.declared_jobs import judge_declared_jobs
 from nomad_testkit.suite.late_failures import failing_at_end
-from nomad_testkit.suite.own_jobs import example_job_files, has_job_settings, job_options, provided_jobs
+from nomad_testkit.suite.own_jobs import example_job_files, job_options, provided_jobs, wants_proof
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import group_of
@@ -178,8 +178,8 @@ def test_the_examples_jobs_run(
         judge_declared_jobs(request, nomad_cluster, nomad_settings)
         return
     own, files = provided_jobs(request, nomad_cluster, nomad_settings), example_job_files(nomad_cluster)
-    # Without any setting, the example's own job files only have to run.
-    if own and (has_job_settings(nomad_settings) or [job.file for job in own] != files):
+    # Otherwise the example's own job files only have to run, which saves the settling time.
+    if own and (wants_proof(request, nomad_settings) or [job.file for job in own] != files):
         options = job_options(request, nomad_settings, own)
         with failing_at_end(request) as results:
             require_working(
