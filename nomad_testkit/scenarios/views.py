@@ -18,10 +18,11 @@ from nomad_testkit.baseline.views.settings import SETTINGS
 from nomad_testkit.baseline.wording import without_run_id
 from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
-from nomad_testkit.errors import HostError, NeedsAccess, headline
+from nomad_testkit.errors import CheckFailed, HostError, NeedsAccess, headline
 from nomad_testkit.files.scripts import sections
 from nomad_testkit.provision.terraform.rendered.deployment import Rendered, rendered
 from nomad_testkit.redaction import LEAST, redact, remember
+from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.results.result import Result
 from nomad_testkit.runs.run import Run
 from nomad_testkit.scenarios.basics.leaks import secrets_of_agents
@@ -84,6 +85,14 @@ def standing_leaks(views: Mapping[str, Mapping[str, Group]], differences: Sequen
         for leak in sorted(group.sections.get(LEAKS, ()))
         if (name, leak) not in new
     ]
+
+
+def require_no_leak(leaks: Sequence[Result]) -> None:
+    """Raise CheckFailed with some of the `standing_leaks`."""
+    __tracebackhide__ = True
+    if leaks:
+        message = [*(leak.cause for leak in leaks), f"remedy: {leaks[0].remedy}"]
+        raise with_results(CheckFailed("\n".join(message)), leaks)
 
 
 def _of_resources(run: Run, target: Target, roles: Mapping[str, tuple[str, ...]], deployment: Rendered | None) -> Views:

@@ -20,7 +20,6 @@ from nomad_testkit.baseline.host_news import LEFT, differences_reach_hosts
 from nomad_testkit.baseline.observer import probed
 from nomad_testkit.baseline.record import JOB_SPECS, Record, recorded_name
 from nomad_testkit.baseline.record_files import write_record
-from nomad_testkit.errors import CheckFailed
 from nomad_testkit.plugin.baseline_hooks import (
     NOT_COMPARED,
     STOPPED_WATCHING,
@@ -35,12 +34,11 @@ from nomad_testkit.plugin.review_hooks import leave, may_leave
 from nomad_testkit.plugin.session import note_results, usable_settings
 from nomad_testkit.plugin.teardowns import spare_teardown
 from nomad_testkit.provision.terraform.hosts.identities import identities_of
-from nomad_testkit.results.of_errors import with_results
 from nomad_testkit.scenarios.glance import Glance
 from nomad_testkit.scenarios.jobs.misfits import declared_example
 from nomad_testkit.scenarios.jobs.selection import checksums_of
 from nomad_testkit.scenarios.jobs.view import job_view, without_stand_ins
-from nomad_testkit.scenarios.views import standing_leaks, views_of
+from nomad_testkit.scenarios.views import require_no_leak, standing_leaks, views_of
 from nomad_testkit.suite.own_jobs import all_jobs
 
 if TYPE_CHECKING:
@@ -86,9 +84,7 @@ def test_nothing_is_lost(
     tell(request.node, NOT_COMPARED, found.not_compared)
     tell(request.node, "accepted loss", lines([loss for loss in found.losses if is_intended(loss)]))
     require_no_loss([loss for loss in found.losses if not is_intended(loss)], "the baseline")
-    if leaks := [leak for leak in leaks if not is_accepted(request.node, leak)]:
-        message = [*(leak.cause for leak in leaks), f"remedy: {leaks[0].remedy}"]
-        raise with_results(CheckFailed("\n".join(message)), leaks)
+    require_no_leak([leak for leak in leaks if not is_accepted(request.node, leak)])
 
 
 def _of_hosts(

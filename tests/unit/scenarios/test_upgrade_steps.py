@@ -12,12 +12,12 @@ from support.detectors.case import cluster_of, host, repairs, stub
 
 from nomad_testkit.baseline.comparison import compare
 from nomad_testkit.baseline.record import FILES, Group, Record
-from nomad_testkit.errors import TerraformError
+from nomad_testkit.errors import CheckFailed, TerraformError
 from nomad_testkit.scenarios import sizes, views
 from nomad_testkit.scenarios.reboot import hosts
 from nomad_testkit.scenarios.rollout import change, extra_hosts, upgrade
 from nomad_testkit.scenarios.rollout.upgrade import Upgrade
-from nomad_testkit.scenarios.views import standing_leaks
+from nomad_testkit.scenarios.views import require_no_leak, standing_leaks
 from nomad_testkit.wait import Ok, Pending
 
 
@@ -192,3 +192,6 @@ def test_a_secret_in_a_boot_log_fails_with_any_baseline_and_needs_one_acceptance
     (standing,) = standing_leaks(leaking.views, compare(leaking, leaking).differences)
     assert (standing.outcome, standing.is_loss) == ("failed", False)
     assert (standing.id, standing.values, standing.hosts) == attrgetter("id", "values", "hosts")(regression.result())
+    require_no_leak([])
+    with pytest.raises(CheckFailed, match=r"found the secret of consul\.token in the console on servers"):
+        require_no_leak([standing])
