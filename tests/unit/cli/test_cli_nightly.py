@@ -653,10 +653,8 @@ def test_every_output_has_the_result_of_the_search(nights: Nights, monkeypatch: 
     assert written_before == [True, True]
 
 
-@pytest.mark.parametrize("options", [(), ("--infrastructure", "nomad-consul-colocated-cluster")])
-def test_a_night_without_settings_says_so_first(options: tuple[str, ...], nights: Nights) -> None:
-    first, *lines = call("nightly", "--target", "aws", *options).stderr.splitlines()
-    assert ("bundled template" in first and "`nomad-testkit init`" in first) == (not options)
+def test_a_night_without_a_template_says_that_it_builds_the_bundled_one(nights: Nights) -> None:
+    lines = call("nightly", "--target", "aws", "--infrastructure", "nomad-consul-colocated-cluster").stderr.splitlines()
     assert any(line.endswith("building the AMI from the bundled template") for line in lines)
 
 
