@@ -118,21 +118,19 @@ def test_config_shows_values_and_where_they_are_from(
     assert {"target", "keep"} <= everything
 
 
-def test_config_reports_what_pytest_ignores(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_config_reports_what_a_run_refuses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "pytest.ini").write_text(
         "[pytest]\nNOMAD_SERVERS = 2\nnomad-clients = 1\nnomad_timout = 9\nother = 1\n"
     )
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("NOMAD_TESTKIT_AMMI", "ami-1")
     result = call("config", "show")
-    assert result.exit_code == 0
-    assert [
-        (line.split()[1], line.partition("did you mean ")[2].split()[0]) for line in result.stderr.splitlines()
-    ] == [
+    assert result.exit_code == 2
+    assert re.findall(r"unknown \w+ ([\w-]+).*did you mean (\S+)", result.stderr) == [
         ("NOMAD_SERVERS", "nomad_servers?"),
         ("nomad-clients", "nomad_clients?"),
         ("nomad_timout", "nomad_timeout?"),
-        ("NOMAD_TESTKIT_AMMI,", "NOMAD_TESTKIT_AMI?"),
+        ("NOMAD_TESTKIT_AMMI", "NOMAD_TESTKIT_AMI?"),
     ]
 
 

@@ -187,11 +187,9 @@ def test_remedies_reach_every_report_and_the_terminal_ends_with_the_causes(
     monkeypatch.setenv("GITHUB_ACTIONS", "true")
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     pytester.makeconftest("")
-    pytester.makefile(".ini", **{"nomad-testkit": "[pytest]\nnomad_waivers = a: b"})
     pytester.makepyfile(test_some=WITH_REMEDIES)
     result = run(pytester, "-n", workers, "--junitxml", "junit.xml", "--nomad-report", "page.html")
     result.assert_outcomes(failed=1, errors=2)
-    assert "did you mean nomad_audit_waivers?" in result.outlines[-8]
     assert result.outlines[-6:-2] == [
         "1. tofu refuses it; its output: Error: Invalid data source",
         "   in test_first and 1 more; Choose version 4.",
