@@ -4,6 +4,8 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+lazy import requests
+
 from nomad_testkit.agents.agent import AGENTS, AgentName
 from nomad_testkit.cluster.answers import FORBIDDEN, HostRef
 from nomad_testkit.cluster.host import Host
@@ -24,21 +26,23 @@ def leaders_view(agent: AgentName, leader: HostRef, peers: Collection[str], serv
 
 
 def ask_leader(cluster: Any, errors: Mapping[Host, AgentApiError | HostError]) -> str:
-    """Return the `leaders_view` of the servers that have responded with an error and have no leader; else nothing."""
+    """Return the `leaders_view` of the servers whose errors it explains; empty if there are none."""
     for agent in AGENTS:
-        refusing = [host for host, error in errors.items() if _is_servers_error(error, agent)]
-        if not refusing:
+        suspects = {host: error for host, error in errors.items() if _may_have_no_leader(error, agent)}
+        if not suspects:
             continue
-        servers: Sequence[Host] = getattr(cluster, f"{agent}_servers")
-        # Those with an error are not asked for the leader's view: a silent one would cost each look a time-out.
+        servers: Sequence[Host] = getattr(cluster, f"{agent}_servers", ())
+        # A silent server is not asked again: that would cost each look another time-out.
         others = [server for server in servers if server not in errors]
         with suppress(AgentApiError, HostError):
             leader = next((host for host in others if leader_named_by(host, agent) == host.rpc_address(agent)), None)
             if leader is None:
                 continue
-            if alone := [host for host in refusing if host in servers and not leader_named_by(host, agent)]:
+            peers = leader.api(agent).peers()
+            alone = [host for host in servers if host in suspects and _is_alone(host, agent, suspects[host], peers)]
+            if alone:
                 addresses = {host.rpc_address(agent): HostRef.of(host) for host in alone}
-                return leaders_view(agent, HostRef.of(leader), leader.api(agent).peers(), addresses)
+                return leaders_view(agent, HostRef.of(leader), peers, addresses)
     return ""
 
 
@@ -52,5 +56,14 @@ def leader_named_by(server: Host, agent: AgentName) -> str:
         return ""  # a Consul server forwards the question to the leader, and answers with an error without one
 
 
-def _is_servers_error(error: AgentApiError | HostError, agent: AgentName) -> bool:
-    return isinstance(error, AgentApiError) and error.agent == agent and error.status not in (None, FORBIDDEN)
+def _may_have_no_leader(error: AgentApiError | HostError, agent: AgentName) -> bool:
+    if not isinstance(error, AgentApiError) or error.agent != agent:
+        return False
+    # Consul holds a request while it waits for a leader, which can outlast the time-out.
+    return error.status not in (None, FORBIDDEN) or isinstance(error.__cause__, requests.ReadTimeout)
+
+
+def _is_alone(server: Host, agent: AgentName, error: AgentApiError | HostError, peers: Collection[str]) -> bool:
+    if getattr(error, "status", None) is None:
+        return server.rpc_address(agent) not in peers
+    return not leader_named_by(server, agent)

@@ -3,8 +3,10 @@
 from dataclasses import replace
 from functools import partial
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
+import requests
 from support.cases.verdicts import broken, everyone, first, pending
 from support.fakes.recorded_cluster import RAFT_CONFIGURATION, recorded, with_votes
 
@@ -104,6 +106,25 @@ def test_the_leaders_view_comes_before_that_of_a_server_without_a_leader(
     cluster.answers[agent][f"/v1/status/leader{stale}"][C] = {"status": 200, "body": ""}
     cluster.answers[agent]["/v1/operator/autopilot/health"][C] = {"status": 500, "body": "No cluster leader"}
     assert kind().verdict(cluster) == pending(start=f"the {agent} leader {ON_A} {view}; ")
+
+
+@pytest.mark.parametrize(
+    ("error", "peers", "start"),
+    [
+        (requests.ReadTimeout, 2, f"the consul leader {ON_A} has 2 peers, and {ON_C} is not among them; "),
+        (requests.ReadTimeout, 3, ON_C),
+        (requests.ConnectionError, 2, ON_C),
+    ],
+)
+def test_a_server_that_holds_the_request_may_be_no_peer(
+    error: type[Exception], peers: int, start: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = recorded("healthy")
+    addresses = [host.rpc_address("consul") for host in cluster.servers]
+    cluster.with_answer("consul", "/v1/status/peers", addresses[:peers])
+    cluster.with_answer("consul", "/v1/status/leader", addresses[0])
+    monkeypatch.setattr(cluster.servers[2].consul._session, "request", Mock(side_effect=error()))
+    assert AutopilotHealthy().verdict(cluster) == pending("did not answer", start=start)
 
 
 def test_peers_that_are_missing_or_of_another_cluster_are_named() -> None:
