@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass, field
-from typing import Any, overload
+from typing import Any, cast, overload
 
 from nomad_testkit.errors import AgentApiError, BrokenError, Cause, JobError, UsageError, WaitTimeout, stable
 from nomad_testkit.slips import is_asserting
@@ -112,7 +112,7 @@ def with_lines[V: Pending | Broken](answer: V, lines: Iterable[str], *, separato
 
 def _reworded[V: Pending | Broken](answer: V, change: Callable[[str], str]) -> V:
     name = "reason" if isinstance(answer, Broken) else "seen"
-    return copy.replace(answer, **{name: change(getattr(answer, name))})
+    return cast(V, copy.replace(answer, **{name: change(getattr(answer, name))}))
 
 
 def causes_in(answers: Iterable[Pending | Broken]) -> tuple[Cause, ...]:
