@@ -48,7 +48,7 @@ def check_declared_cluster(review: Review, settings: Settings) -> None:
     review.validated.append(f"{fitting} of {counted(len(every), 'job file')} fit the clients of {place}")
     if skipped:
         what = f"a night skips {counted(len(skipped), 'job')} that no client of a test can take:{''.join(skipped)}"
-        review.add("job-needs", what, Remedy("a review asks you to accept each change of such a job"))
+        review.add("job-needs", what, Remedy("accept them after the first night, with `nomad-testkit accept --all`"))
     _check_artifacts(review, settings, {file: job for file, job in every if not isinstance(job, str)})
     for folder in (folder for path in settings.jobs for folder in job_configurations(path.absolute())):
         review.note(f"nothing is declared for the jobs that the Terraform in {review.path(folder)} renders")

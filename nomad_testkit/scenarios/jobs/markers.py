@@ -62,8 +62,11 @@ class Lost:
     """What the new client has logged about that."""
 
 
-def judge_data(marked: Set[str], found: Set[str], lost: Sequence[Lost]) -> Findings:
-    """Judge a job's data by the names of the stores that were marked, and of those that it still has."""
+def judge_data(marked: Sequence[Store], found: Set[str], lost: Sequence[Lost], error: str = "") -> Findings:
+    """Judge a job's data by the stores that were marked, and the names of those that it still has.
+
+    `error` is why none could be looked at.
+    """
     findings = Findings()
     for one in lost:
         store = one.store
@@ -73,8 +76,12 @@ def judge_data(marked: Set[str], found: Set[str], lost: Sequence[Lost]) -> Findi
             findings.failures.append(f"{text}, although it asks for migrate{logged}")
         else:
             findings.warnings.append(f"{text}{_remedy(store)}")
-    for name in sorted(marked - found):
-        findings.warnings.append(f"whether it has kept the data in {name} is unknown")
+    for name in sorted({store.name for store in marked} - found):
+        text = f"whether it has kept the data in {name} is unknown: {error}".removesuffix(": ")
+        if any(store.name == name and store.asks_for_migration for store in marked):  # its loss would fail the job
+            findings.failures.append(text)
+        else:
+            findings.warnings.append(text)
     kept = sorted(found - {one.store.name for one in lost})
     if kept:
         findings.notes.append(f"it kept the data in {' and '.join(kept)}")
@@ -146,12 +153,12 @@ class Markers:
             stores = [store for store in self._stores(job) if store.name in names]
             unmarked = {store.name: store for store in stores if not self._has_marker(store)}
         except (AgentApiError, HostError) as error:
-            return Findings(warnings=[f"whether it has kept its data is unknown: {error}"])
+            return judge_data(marked, set(), [], str(error))
         lost = [
             Lost(store, were_drained or store.alloc.id in earlier, _migration_error(store))
             for store in unmarked.values()
         ]
-        return judge_data(names, {store.name for store in stores}, lost)
+        return judge_data(marked, {store.name for store in stores}, lost)
 
     def _has_marker(self, store: Store) -> bool:
         self._files.add((store.host, self._file(store)))

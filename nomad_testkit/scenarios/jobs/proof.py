@@ -14,6 +14,7 @@ from nomad_testkit.checks.job_state import Goal, JobState
 from nomad_testkit.checks.reachability import CloudRules
 from nomad_testkit.checks.scheduling import awaits_scheduler, judge_state
 from nomad_testkit.cluster.answers import FORBIDDEN
+from nomad_testkit.cluster.groups import names_alone, with_names
 from nomad_testkit.errors import AgentApiError, HostError
 from nomad_testkit.jobs.deployments import why_failed
 from nomad_testkit.jobs.task_output import failed_outputs
@@ -313,7 +314,8 @@ class _Prover:
             return Ok(True)
         if end_of_wait.passed:
             return Ok(False)
-        seen = f"{len(waiting)} of {len(self.proofs)} are not judged yet; {_brief(waiting)}"
+        brief = names_alone(with_names(_brief(waiting), self.cluster.names))
+        seen = f"{len(waiting)} of {len(self.proofs)} are not judged yet; {brief}"
         if self._next_progress.passed:
             self._next_progress = Deadline.after(PROGRESS)
             logger.info("jobs: %s", seen)

@@ -285,6 +285,7 @@ def data() -> Cases:
     yield looked("only sticky", "warnings", "only a service with migrate", Sticky=True)
     yield looked("a host volume", "warnings", "the host volume db, which stays on its host")
     yield looked("it is unknown", "warnings", "is unknown")
+    yield looked("a migration is unknown", "failures", "in its ephemeral disk is unknown", Migrate=True)
 
 
 def _after_change(name: str, failures: Sequence[str]) -> Case:
