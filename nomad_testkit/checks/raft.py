@@ -12,6 +12,7 @@ from nomad_testkit.cluster.check import (
     Answer,
     ClusterView,
     HostRef,
+    Unanswered,
     Verdict,
     ask_every,
     host_refs,
@@ -175,7 +176,20 @@ def _observe_votes(cluster: ClusterView, view: RaftView) -> RaftView:
         peers = host.api(view.agent).get("/v1/operator/raft/configuration", stale="true")["Servers"]
         return {peer["Node"]: peer["Address"] for peer in peers if not peer["Voter"]}
 
-    answers = ask_every(servers_of(cluster, view.agent), without_vote)
+    def without_vote_by_autopilot(host: Host) -> dict[str, str]:
+        known = {peer["Address"]: peer for peer in host.api(view.agent).autopilot_health().get("Servers") or ()}
+        # Autopilot learns of a new peer some seconds late.
+        peers = [known.get(address, {"Name": address, "Address": address}) for address in view.expected]
+        return {peer["Name"]: peer["Address"] for peer in peers if not peer.get("Voter")}
+
+    servers = servers_of(cluster, view.agent)
+    try:
+        answers = ask_every(servers, without_vote)
+    except Unanswered as error:
+        if not error.refused:
+            raise
+        # Nomad shows Raft's configuration only to a management token, but autopilot's view to operator:read.
+        answers = ask_every(servers, without_vote_by_autopilot)
     peers = {name: address for answer in answers for name, address in answer.value.items()}
     excepted = need_no_vote(cluster, view.agent, frozenset(peers))
     return replace(view, without_vote=frozenset(peers[name] for name in peers.keys() - excepted))

@@ -85,8 +85,28 @@ def test_each_peer_needs_its_vote_unless_it_is_a_read_replica(agent: Any) -> Non
 
 def test_peers_whose_votes_the_token_may_not_read_do_not_pass() -> None:
     cluster = recorded("healthy")
+    for path in (RAFT_CONFIGURATION, "/v1/operator/autopilot/health"):
+        cluster.answers["nomad"][path] = {"*": {"status": 403, "body": "Permission denied"}}
+    assert RaftPeers(3, ("nomad",)).verdict(cluster) == pending("answered 403")
+
+
+@pytest.mark.parametrize(
+    ("votes", "verdict"),
+    [
+        ((True, True, True), Ok("nomad: 3 peers on every server")),
+        ((True, True, False), Pending(f"nomad has 3 peers, but {C} without a vote")),
+        ((True, True), Pending(f"nomad has 3 peers, but {C} without a vote")),
+    ],
+)
+def test_autopilot_shows_the_votes_without_a_management_token(votes: tuple[bool, ...], verdict: object) -> None:
+    cluster = recorded("healthy")
     cluster.answers["nomad"][RAFT_CONFIGURATION] = {"*": {"status": 403, "body": "Permission denied"}}
-    assert RaftPeers(3, ("nomad",)).verdict(cluster) == pending("raft/configuration answered 403")
+    servers = [
+        {"Name": host.instance_id, "Address": host.rpc_address("nomad"), "Voter": vote}
+        for host, vote in zip(cluster.servers, votes, strict=False)
+    ]
+    cluster.with_answer("nomad", "/v1/operator/autopilot/health", {"Servers": servers})
+    assert RaftPeers(3, ("nomad",)).verdict(cluster) == verdict
 
 
 @pytest.mark.parametrize("agent", ["consul", "nomad"])
