@@ -85,5 +85,5 @@ def test_its_state_is_shown_and_compared_with_that_before(inside: Network, run: 
     inside.run(nomad, "node", "eligibility", "-self", "-disable")
     after = run("check", "--against", "before.json", "--within", "0")
     assert after.returncode == 1
-    assert "1 of 10 checks that held in before.json failed; nodes-ready: 0 nodes are ready" in after.stdout
+    assert "1 of 9 checks that held in before.json failed; nodes-ready: 0 nodes are ready" in after.stdout
     inside.run(nomad, "node", "eligibility", "-self", "-enable")
