@@ -87,7 +87,8 @@ def test_a_connected_cluster_is_used_and_forgotten(release: str, tmp_path: Path)
         inside.run(str(earlier.programs / "nomad-testkit"), "connect", "prod", "--servers", "3", env=env)
         checked = call(inside, env, "check", "--json")
         assert checked.returncode == 0, checked.stdout + checked.stderr
-        assert {check["verdict"] for check in json.loads(checked.stdout)["checks"]} == {"ok"}
+        not_ok = [check["name"] for check in json.loads(checked.stdout)["checks"] if check["verdict"] != "ok"]
+        assert not_ok == ["units-active"]  # it needs SSH
         (run,) = json.loads(call(inside, env, "status", "--json").stdout)["runs"]
         assert (run["state"], run["down"], len(run["hosts"])) == ("up", [], 5)
         attached = ("-m", "pytest", "-p", "no:cacheprovider", "--nomad-attach", "prod", str(test))
