@@ -54,10 +54,9 @@ class EarlierResults:
         return frozenset(name for name, verdict in self.verdicts.items() if verdict == "ok")
 
     def unknown_verdicts(self) -> list[str]:
-        """Report each verdict that this release does not know; such a check cannot fail the comparison."""
+        """Report each verdict that this release does not know."""
         return [
-            f"{self.path}: found the verdict {verdict!r} for {name}, expected one of {', '.join(VERDICTS)}; "
-            "this check is not compared"
+            f"{self.path}: found the verdict {verdict!r} for {name}, expected one of {', '.join(VERDICTS)}"
             for name, verdict in self.verdicts.items()
             if verdict not in VERDICTS
         ]
@@ -67,8 +66,6 @@ class EarlierResults:
         before = self.verdicts[judged.name]
         if before == "ok":
             return ""
-        if before not in VERDICTS:
-            return f"; its verdict in {self.path.name} is unknown"
         was = "was not looked at" if before == NOT_LOOKED_AT else "did not hold"
         return f"; it {was} in {self.path.name}" + (" either" if before != NOT_LOOKED_AT and judged.failed else "")
 

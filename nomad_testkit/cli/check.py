@@ -71,7 +71,7 @@ def check(
 
     The exit code is 1 if a check fails or the token may not make it, if a named CHECK is skipped, if all checks are
     skipped, or if a fault cannot be undone. With --against, the checks in FILE are rerun, and only those that passed
-    there count as failures.
+    there count; they have to pass again.
     """
     every = _every_name()
     if unknown := [word for word in checks if word not in every]:
@@ -92,8 +92,8 @@ def check(
 def _read_earlier(path: Path, names: Sequence[str]) -> EarlierResults:
     """Read the results to compare with. Raises UsageError if they lack a check that the user named."""
     earlier = EarlierResults.read(path)
-    for line in earlier.unknown_verdicts():
-        say(line)
+    if unknown := earlier.unknown_verdicts():
+        raise UsageError("\n".join(unknown))
     if lacking := [name for name in names if name not in earlier.verdicts]:
         raise UsageError(f"{path}: expected a result of {lacking[0]}, found only {', '.join(earlier.verdicts)}")
     return earlier
@@ -109,6 +109,10 @@ def _chosen(names: Sequence[str], cluster: Cluster, earlier: EarlierResults | No
     chosen = [name for name in every if name in earlier.verdicts]
     if earlier.held.isdisjoint(chosen):
         raise UsageError(f"{earlier.path}: expected a check of this cluster that held, found {_listed(earlier.held)}")
+    if lost := earlier.held.intersection(_every_name()) - set(chosen):
+        raise UsageError(
+            f"this cluster cannot be asked for {_listed(lost)}, which held in {earlier.path}; name the others"
+        )
     if others := earlier.verdicts.keys() - chosen:
         say(f"{earlier.path} also has checks that this cluster cannot be asked for: {_listed(others)}")
     return chosen
@@ -134,7 +138,8 @@ def _look(
     counted = _counted(judged, earlier)
     failed = [result for result in counted if result.failed]
     unseen = [result for result in judged if isinstance(result.verdict, NotLookedAt)]
-    is_complete = bool(counted) and not (needs_all and unseen)
+    is_missed = any(needs_all or (earlier and result.name in earlier.held) for result in unseen)
+    is_complete = bool(counted) and not is_missed
     holds = is_complete and not failed and not any(fault.state == "left" for fault in faults)
     if as_json:
         rows = [

@@ -14,6 +14,7 @@ from support.command_line import call, json_answer
 from support.fakes.account_run import left_up
 
 from nomad_testkit.checks import CHECKS
+from nomad_testkit.cli import check as command
 from nomad_testkit.cli.watching import show
 from nomad_testkit.cluster.check import NotLookedAt
 from nomad_testkit.errors import AgentApiError
@@ -65,14 +66,17 @@ def test_only_what_held_before_counts(before: Path, says: Says) -> None:
     )
 
 
-def test_an_unknown_verdict_is_reported(before: Path) -> None:
+def test_an_unknown_verdict_is_refused(before: Path) -> None:
     before.write_text(before.read_text().replace('"pending"', '"OK"'))
     result = call("check", "--against", str(before))
+    assert result.exit_code == 2
     assert f"{before}: found the verdict 'OK' for autopilot-healthy, expected one of ok, pending, " in result.stderr
-    assert "its verdict in before.json is unknown" in result.stdout
-    before.write_text(before.read_text().replace('"ok"', '"OK"'))
-    refused = call("check", "--against", str(before))
-    assert (refused.exit_code, "found the verdict 'OK' for leader" in refused.stderr) == (2, True)
+
+
+def test_a_check_that_held_and_that_the_cluster_no_longer_has_is_refused(before: Path, fake: Any) -> None:
+    fake(command, all_checks=lambda _: [name for name in CHECKS if name != "leader"])
+    result = call("check", "--against", str(before))
+    assert (result.exit_code, "cannot be asked for leader, which held" in result.stderr) == (2, True)
 
 
 def test_scripts_read_both_verdicts_and_the_format(before: Path, says: Says) -> None:
@@ -89,7 +93,7 @@ def test_what_cannot_be_looked_at_is_listed_last_and_fails_only_if_asked_for(bef
     first, *_, last = result.stdout.splitlines()
     assert (result.exit_code, first) == (0, "15 checks hold; 2 not looked at")
     assert last == "2 of 17 checks not looked at: units-active, own-node-ids; needs SSH"
-    assert call("check", "--against", str(before)).exit_code == 0
+    assert call("check", "--against", str(before)).exit_code == 1
     alone = call("check", "units-active")
     assert (alone.exit_code, alone.stdout.splitlines()[0]) == (1, "no check could be made from here")
     assert call("check", "leader", "units-active").exit_code == 1

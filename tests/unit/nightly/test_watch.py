@@ -254,6 +254,7 @@ OUTSIDE = {
     "an absolute path": ({TEMPLATE: 'script = "{lib}/a.tf"'}, {}),
     "an absolute path in a function": ({MAIN: 'locals { a = file("{lib}/a.tf") }'}, {}),
 }
+LIBRARIES = "the installed libraries that your tests import (outside the repository); the base gets today's"
 
 
 @pytest.mark.parametrize(("files", "links"), OUTSIDE.values(), ids=OUTSIDE)
@@ -264,7 +265,7 @@ def test_an_input_outside_git_is_in_the_fingerprint_is_named_and_is_watched(top,
         link(name, target.format(lib=lib))
     commit_all(top)
     before, watch = change(), new_watch()
-    assert before.not_compared == ["../lib/a.tf (outside the repository); the base gets today's"]
+    assert before.not_compared == [f"../lib/a.tf, {LIBRARIES}"]
     (lib / "a.tf").write_text("# second")
     assert changed(watch) == "../lib/a.tf"
     assert change().of_branch != before.of_branch
@@ -282,4 +283,4 @@ def test_an_input_outside_git_is_in_the_fingerprint_is_named_and_is_watched(top,
 def test_what_is_written_or_on_hosts_or_also_in_the_checkout_is_no_input_outside(top, template):
     save({"../lib/a.tf": "", "lib/a": "", TEMPLATE: template.replace("{lib}", str(top.with_name("lib")))})
     commit_all(top)
-    assert change().not_compared == []
+    assert change().not_compared == [LIBRARIES]
