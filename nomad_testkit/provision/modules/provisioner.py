@@ -44,7 +44,7 @@ class Modules(Ec2Provisioner):
             example,
             run_id=run.run_id,
             region=target.region,
-            placements=survey(example, target),
+            placements=survey(example, target, settings.ami),
             public_key=context.public_key,
             inbound_cidrs=target.inbound_cidrs,
             tags=context.tags,

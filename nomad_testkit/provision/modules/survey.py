@@ -21,13 +21,18 @@ from nomad_testkit.targets.network import Network, Subnet
 _ZONE = itemgetter("AvailabilityZone")
 
 
-def survey(example: Example, target: Target) -> dict[str, Placement]:
+def survey(example: Example, target: Target, under_test: str | None = None) -> dict[str, Placement]:
     """Return each group's subnets and image, after checking that all it names exists and fits together.
 
+    `under_test` is the AMI of the settings, which some group has to boot.
     Raise ExampleError with the input, what was found and what was expected, and DeployError if the target's API fails.
     """
     with aws_errors_as(DeployError, f"{target.name} could not check the inputs of {example.name}"):
-        return _Survey(example, target).placements()
+        placements = _Survey(example, target).placements()
+    if under_test and all(group.module.ami_id not in ("", example.ami_id, under_test) for group in example.rendered):
+        expected = f'"${{ami_id}}" in some group, or no host boots the AMI under test, {under_test}'
+        raise example_error(example.file, "groups.*.inputs.ami_id", "only fixed AMIs", expected)
+    return placements
 
 
 def _chosen_image(example: Example, target: Target) -> str:

@@ -96,6 +96,10 @@ def test_a_groups_own_image_and_the_chosen_one_in_the_place_of_the_examples(
     text = with_inputs("servers", "").file
     text.write_text(text.read_text().replace('ami_id = "${ami_id}"', f'ami_id = "{other}"', 1))
     assert [site.image_id for site in sites(account, Example.load(text)).values()] == [other, account.chosen]
+    assert survey(Example.load(text), account, account.chosen)
+    text.write_text(text.read_text().replace('ami_id = "${ami_id}"', f'ami_id = "{other}"'))
+    with pytest.raises(ExampleError, match=f"no host boots the AMI under test, {account.chosen}"):
+        survey(Example.load(text), account, account.chosen)
 
 
 @pytest.fixture
