@@ -32,9 +32,10 @@ def lost_ini(config: pytest.Config, prefix: str = "-") -> list[str]:
     if expected == config.inipath:
         return []
     keys = [key for file in (expected, config.inipath) if file for key in (read_keys(file) or {}).items()]
-    # Another plugin's option is our concern only if it changes our settings.
+    changes_settings = any(key in KEYS or "--nomad-" in str(value) for key, value in keys)
     ours = [option for option in mistaken if option.startswith("--nomad-")]
-    if not any(ours or key in KEYS or "--nomad-" in str(value) for key, value in keys):
+    # Other keys are our concern only if our own option has dropped them.
+    if not (changes_settings or (ours and expected and read_keys(expected))):
         return []
     outcome = f"would not read {expected}" if expected else f"would read {config.inipath}"
     options = ours or list(mistaken)

@@ -36,6 +36,14 @@ def test_an_options_value_must_not_replace_the_ini_file(
         assert (load_settings(config, {}).clients, mistakes_in(config, {})) == (1, [])
 
 
+def test_an_options_value_may_lead_to_a_file_without_our_settings(project: Path, pytester: pytest.Pytester) -> None:
+    (other := pytester.mkdir("other") / "pytest.ini").write_text("[pytest]\nxfail_strict = true")
+    assert load_settings(pytester.parseconfig("--nomad-artifacts", "../other"), {}).clients is None
+    other.write_text("[pytest]\nnomad_clients = 1")
+    with pytest.raises(SettingsError, match=r"would read .*other/pytest\.ini"):
+        load_settings(pytester.parseconfig("--nomad-artifacts", "../other"), {})
+
+
 def test_our_own_ini_file_does_not_depend_on_an_options_value(project: Path, pytester: pytest.Pytester) -> None:
     (project / "nomad-testkit.ini").write_text("[pytest]\nnomad_clients = 1")
     (pytester.mkdir("other") / "setup.py").touch()
