@@ -1,5 +1,6 @@
 """An AWS account simulated by moto, and a run that is deployed to it and swept."""
 
+import io
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
@@ -12,7 +13,9 @@ import pytest
 from moto import mock_aws
 from moto.moto_api._internal.models import moto_api_backend
 from moto.server import DomainDispatcherApplication, ThreadedMotoServer
+from werkzeug.wrappers import Request
 
+from nomad_testkit.ec2.api.retries import Retries, action_of, call_identity
 from nomad_testkit.examples.example import Example
 from nomad_testkit.provision.apply import Plan, apply
 from nomad_testkit.provision.modules.auto_scaling_group import Placement
@@ -55,14 +58,21 @@ def moto_account(monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
 @contextmanager
 def moto_server() -> Iterator[str]:
     """Serve an empty account over HTTP."""
-    lock = threading.Lock()
+    lock, retries = threading.Lock(), Retries()
 
     class OneAtATime(DomainDispatcherApplication):
-        """Requests are atomic on AWS. In moto, two that revoke a group's rules at once may remove a third rule."""
+        """Requests are atomic on AWS. In moto, two that revoke a group's rules at once may remove a third rule.
+
+        Under load the Go SDK also loses the responses of a local server, and sends a change again: see `Retries`.
+        """
 
         def __call__(self, environ: dict[str, Any], start_response: Any) -> Any:
+            body = Request(environ).get_data()
+            environ |= {"wsgi.input": io.BytesIO(body), "CONTENT_LENGTH": str(len(body))}
+            action = action_of("", environ, body)
             with lock:
-                return super().__call__(environ, start_response)
+                response = retries.once(call_identity("", action, environ, body), action, super().__call__, environ)
+            return response(environ, start_response)
 
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setenv("MOTO_EC2_LOAD_DEFAULT_AMIS", "false")
