@@ -73,18 +73,14 @@ def standing_leaks(views: Mapping[str, Mapping[str, Group]], differences: Sequen
     """
     new = {(one.group, one.key) for one in differences if one.section == LEAKS and one.is_loss}
     remedy = "Do not trace or print it, as `set -x` does in user data."
-    return [
-        replace(
-            Difference(name, LEAKS, leak, None, True, is_loss=True).result(),
-            cause=f"found {leak} on {name}",
-            remedy=remedy,
-            is_loss=False,
-            differences=(),
-        )
-        for name, group in sorted(views.get(FILES, {}).items())
-        for leak in sorted(group.sections.get(LEAKS, ()))
-        if (name, leak) not in new
-    ]
+    failures = []
+    for name, group in sorted(views.get(FILES, {}).items()):
+        for leak in sorted(group.sections.get(LEAKS, ())):
+            if (name, leak) not in new:
+                loss = Difference(name, LEAKS, leak, None, True, is_loss=True).result()
+                cause = f"found {leak} on {name}"
+                failures.append(replace(loss, cause=cause, remedy=remedy, is_loss=False, differences=()))
+    return failures
 
 
 def require_no_leak(leaks: Sequence[Result]) -> None:
