@@ -126,7 +126,7 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
         "command": job("command").replace('"sh"', '"shh"'),
         "podman": job("podman").replace('"docker"', '"podman"'),
         "deaf": re.sub(r"check {.*?}", "", web("deaf"), flags=re.DOTALL).replace("-p 8080", "-p 127.0.0.1:8080"),
-        "web": JOBS["web"].replace("hello", 'hi {{ with nomadVar \\"nomad/jobs/wbe\\" }}{{ .name }}{{ end }}'),
+        "web": JOBS["web"].replace("hello", 'hi {{ if nomadVarExists \\"nomad/jobs/wbe\\" }}you{{ end }}'),
     }
     save({f"jobs/{name}.nomad.hcl": text for name, text in mistakes.items()})
     ended = run("review", "--base", "main")
