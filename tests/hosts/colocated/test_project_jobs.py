@@ -93,6 +93,17 @@ def test_a_change_that_stops_lists_its_jobs(nomad_cluster: Cluster, tmp_path: Pa
     assert states(rows) == {"once": ("works", "not judged")}
 
 
+@pytest.mark.ci
+def test_a_registered_service_that_refuses_fails_unless_it_is_for_udp(
+    nomad_cluster: Cluster, tmp_path: Path, rows: dict[str, JobEvent]
+) -> None:
+    deaf = job("deaf", team_jobs.ON_LOOPBACK, group=team_jobs.service(path=None))
+    files = read_jobs(nomad_cluster, [written(tmp_path, {"deaf": deaf, "udp": WORKING["udp"]})])
+    with pytest.raises(CheckFailed, match=r"^the job deaf fails .* refuses connections; .* only on 127\.0\.0\.1"):
+        require_working(nomad_cluster, files, settle=1)
+    assert rows["udp"].after == "works"
+
+
 def test_a_service_behind_its_hosts_firewall_fails(nomad_cluster: Cluster, tmp_path: Path) -> None:
     files = read_jobs(nomad_cluster, [written(tmp_path, {"web": WORKING["web"]})])
     chain = 'chain input { type filter hook input priority 0; iifname != "lo" tcp dport 20000-32000 drop; }'

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -125,7 +124,6 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
         "function": job("function").replace('"hello"', '"{{ envv 1 }}"'),
         "command": job("command").replace('"sh"', '"shh"'),
         "podman": job("podman").replace('"docker"', '"podman"'),
-        "deaf": re.sub(r"check {.*?}", "", web("deaf"), flags=re.DOTALL).replace("-p 8080", "-p 127.0.0.1:8080"),
         "web": JOBS["web"].replace("hello", 'hi {{ if nomadVarExists \\"nomad/jobs/wbe\\" }}you{{ end }}'),
     }
     save({f"jobs/{name}.nomad.hcl": text for name, text in mistakes.items()})
@@ -143,7 +141,6 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
         "function": 'function "envv" not defined',
         "command": '"shh": executable file not found',
         "podman": "is new or changed, and cannot be judged: the test's hosts do not have the driver podman",
-        "deaf": "refuses connections; its task listens for the port http only on 127.0.0.1:8080",
         "the variable nomad/jobs/wbe": "job web newly reads the variable nomad/jobs/wbe, which nothing provides",
     }
     assert {name: expected.get(name, "?") in cause for name, cause in causes().items()} == dict.fromkeys(
