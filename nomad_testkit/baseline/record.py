@@ -94,7 +94,7 @@ class Group:
     definitions: Mapping[str, str] = field(default_factory=dict)
     """A checksum of what each of the team's units does, and MASKED for a masked timer of the distribution.
 
-    The jobs of a declared cluster have one for each file."""
+    The jobs have one for each file that is not parsed, and on a declared cluster for each file."""
     members: Mapping[str, Group] = field(default_factory=dict, compare=False, repr=False)
     """Each host alone, by its name. It is not stored."""
     context: Mapping[str, Facts] = field(default_factory=dict, compare=False, repr=False)

@@ -33,7 +33,7 @@ class JobChanges:
     nodes: Sequence[Facts] = ()
     """What the start's clients offered, for each group."""
     edited_files: Collection[str] = ()
-    """The job files whose checksums are new. Only the records of a declared cluster have these."""
+    """The job files whose checksums are new. Only a declared cluster has those of parsed jobs."""
 
     @classmethod
     def between(cls, old: Path | None, new: Path) -> JobChanges:
@@ -41,7 +41,7 @@ class JobChanges:
         before, now = (read_record(file) if file and file.exists() else Record({}) for file in (old, new))
         nodes = [group.sections.get(NODE, {}) for group in before.groups.values()]
         earlier, checksums = _checksums(before), _checksums(now)
-        edited = {file for file in checksums if earlier and checksums[file] != earlier.get(file)}
+        edited = {file for file in checksums if earlier and checksums[file] not in earlier.values()}
         return cls(jobs_in(before), jobs_in(now), nodes, edited)
 
     def edited(self, rows: Sequence[JobEvent]) -> set[str]:

@@ -120,8 +120,9 @@ def _with_jobs(
     """Add the project's jobs to a record, and their differences to its comparison."""
     files = all_jobs(cluster, settings) if cluster.has("nomad") else []
     jobs = job_view(cluster, files)
-    if declared_example(cluster):
-        jobs = replace(jobs, definitions=checksums_of(files, settings.jobs))
+    # The checksum of a parsed job also changes with Nomad's defaults, and so with the team's AMI.
+    summed = files if declared_example(cluster) else [job for job in files if not (job.spec or job.is_resource)]
+    jobs = replace(jobs, definitions=checksums_of(summed, settings.jobs))
     view = {JOB_SPECS: {JOB_SPECS: jobs}}
     if earlier and jobs.sections and not found.is_of_another_cluster:
         of_jobs = compare_views(earlier, Record({}, views=view))

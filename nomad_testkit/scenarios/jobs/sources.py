@@ -129,7 +129,7 @@ def with_spec(cluster: Cluster, job: JobFile) -> JobFile:
         return replace(job, obstacle=_unparsed(job, error))
     # Nomad accepts a template whose tags are all within strings.
     if not job.rendered and (kind := unrendered(read_source(job.file).text, job.file)):
-        return replace(job, obstacle=_template(kind))
+        return replace(job, obstacle=_template(job, kind))
     return parsed
 
 
@@ -141,16 +141,21 @@ def _unparsed(job: JobFile, error: Exception) -> Outcome:
     if isinstance(error, UsageError) and not job.rendered:
         with suppress(UsageError):  # a file that cannot even be read
             if kind := template_kind(read_source(job.file).text, job.file):
-                return _template(kind)
+                return _template(job, kind)
     if "Unset variable" in str(error):
-        names = ", ".join(dict.fromkeys(re.findall(r'Unset variable "([^"]+)"', str(error))))
-        return Outcome(NOT_JUDGED, f"its variable {names} has no value; see --nomad-job-var-file")
+        names = ", ".join(sorted(set(re.findall(r'Unset variable "([^"]+)"', str(error)))))  # Nomad's order varies
+        return _skipped(job, f"its variable {names} has no value", "see --nomad-job-var-file")
     return refusal(error)
 
 
-def _template(kind: str) -> Outcome:
+def _template(job: JobFile, kind: str) -> Outcome:
     remedy = "name the configuration with its nomad_job in --nomad-jobs" if kind == TERRAFORM else "render it first"
-    return Outcome(NOT_JUDGED, f"it is a template of {kind}; {remedy}")
+    return _skipped(job, f"it is a template of {kind}", remedy)
+
+
+def _skipped(job: JobFile, why: str, remedy: str) -> Outcome:
+    """Such a job is called by its file's name, which the files in other directories may have too."""
+    return Outcome(NOT_JUDGED, f"{why}; {remedy} ({job.path})", failures=(f"{job.path}: {why}",))
 
 
 def refusal(error: Exception) -> Outcome:

@@ -2,12 +2,17 @@
 
 from dataclasses import replace
 from datetime import date
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from support.detectors.case import cluster_of
 
+from nomad_testkit.baseline.record import JOB_SPECS, Group, Record
+from nomad_testkit.baseline.record_files import write_record
 from nomad_testkit.baseline.views.job_services import service_facts
 from nomad_testkit.baseline.views.jobs import FILE, UNPARSED
+from nomad_testkit.errors import UsageError
 from nomad_testkit.events import JobEvent
 from nomad_testkit.jobs.lookups import Datum, data_named_by
 from nomad_testkit.nightly.job_changes import JobChanges
@@ -15,6 +20,7 @@ from nomad_testkit.results.acceptances import Accepted
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.results.result import JOB, PASSED, Result, id_of
 from nomad_testkit.results.verdict import judge
+from nomad_testkit.scenarios.jobs.sources import JobFile, with_spec
 from nomad_testkit.scenarios.jobs.unprovided import described_datum, unregistered_services
 
 TODAY = date(2027, 1, 1)
@@ -49,6 +55,23 @@ def spec(template, *services):
 def test_which_jobs_are_edited(old, new, files, is_edited):
     changes = JobChanges(old and {"job app": old}, {"job app": new}, edited_files=files)
     assert changes.edited([SKIPPED]) == ({"app"} if is_edited else set())
+
+
+def test_a_file_that_has_only_moved_is_not_edited(tmp_path):
+    for name, checksums in {"old": {"a/job": "1", "b/job": "2"}, "new": {"c/job": "1", "b/job": "3"}}.items():
+        write_record(Record({}, views={JOB_SPECS: {JOB_SPECS: Group({}, definitions=checksums)}}), tmp_path / name)
+    assert JobChanges.between(tmp_path / "old", tmp_path / "new").edited_files == {"b/job"}
+
+
+def test_unset_variables_are_accepted_by_file_and_in_any_order(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    def reason(path, *names):
+        error = UsageError(" ".join(f'Unset variable "{name}";' for name in names))
+        monkeypatch.setattr(JobFile, "parsed", Mock(side_effect=error))
+        return with_spec(None, JobFile(Path(path), rendered="job")).obstacle.failures
+
+    assert reason("a/nomad.job", "x", "y") == reason("a/nomad.job", "y", "x") != reason("b/nomad.job", "x", "y")
 
 
 def test_only_an_edited_job_has_to_be_judged():
