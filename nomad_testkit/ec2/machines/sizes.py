@@ -11,7 +11,6 @@ from cpufreq in /sys, else from /proc/cpuinfo. A virtual machine on ARM has it i
 
 import contextlib
 import itertools
-import logging
 import math
 import os
 import re
@@ -22,8 +21,7 @@ from pathlib import Path
 
 from nomad_testkit.ec2.machines.host_mounts import show_files
 from nomad_testkit.ec2.machines.spec import Size
-
-log = logging.getLogger(__name__)
+from nomad_testkit.errors import MachineError
 
 _INTERVAL = 1.0
 """Seconds between two looks at the memory of the hosts."""
@@ -71,7 +69,7 @@ class HostSize:
             _write_processors(folder / "cpu", shown, present, size.processors, mhz)
 
     def apply(self, cgroups: Iterable[Path]) -> None:
-        """Limit the host, whose cgroups are new."""
+        """Limit the host, whose cgroups are new. Raises MachineError."""
         for folder in cgroups:
             if (folder / "cgroup.controllers").is_file():
                 if (folder / "cpuset.cpus").is_file():
@@ -85,7 +83,10 @@ class HostSize:
                 if (folder / limit).is_file():
                     self._limit, self._usage, self._stat = folder / limit, folder / usage, folder / "memory.stat"
         if self._limit is None:
-            log.warning("no cgroup here limits memory, so hosts may take more than their types have")
+            raise MachineError(
+                "this machine's cgroups do not limit memory, so a host could take more than its type has; "
+                "enable the memory controller, or set nomad_unlimited = true"
+            )
         self.refresh()
 
     def show(self, init: int) -> None:

@@ -7,6 +7,7 @@ import pytest
 from nomad_testkit.ec2.machines import sizes as module
 from nomad_testkit.ec2.machines.sizes import HostSize, HostSizes
 from nomad_testkit.ec2.machines.spec import Size
+from nomad_testkit.errors import MachineError
 
 MIB = 1 << 20
 
@@ -29,7 +30,8 @@ def test_a_host_is_limited_by_either_version_of_cgroups(
         (cgroup / name).write_text("0")
     size = HostSize(Size(1024, 1), [min(os.sched_getaffinity(0))], host, {host})
 
-    size.apply([tmp_path])  # a machine whose cgroups do not limit memory
+    with pytest.raises(MachineError, match="do not limit memory"):
+        size.apply([tmp_path])
 
     def limited(anonymous: int) -> tuple[int, str]:
         stat = zip(keys, (anonymous * MIB, 0, 100 * MIB), strict=True)
@@ -64,7 +66,8 @@ def test_version_1_limits_the_time_and_not_the_choice_of_processors(
         folder.mkdir()
         for name, text in (files | others).items():
             (folder / name).write_text(text)
-        HostSize(Size(1024, 2), [1, 3], folder, set()).apply([folder])
+        with pytest.raises(MachineError, match="do not limit memory"):  # which comes after the processors
+            HostSize(Size(1024, 2), [1, 3], folder, set()).apply([folder])
         limits[version] = [(folder / name).read_text() for name in files]
     assert limits == {"1": ["0-3", "200000", "100000"], "2": ["1,3", "-1", "100000"]}
 
