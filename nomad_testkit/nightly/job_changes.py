@@ -40,9 +40,7 @@ class JobChanges:
         """Read two records. Raise UsageError."""
         before, now = (read_record(file) if file and file.exists() else Record({}) for file in (old, new))
         nodes = [group.sections.get(NODE, {}) for group in before.groups.values()]
-        earlier, checksums = _checksums(before), _checksums(now)
-        edited = {file for file in checksums if earlier and checksums[file] not in earlier.values()}
-        return cls(jobs_in(before), jobs_in(now), nodes, edited)
+        return cls(jobs_in(before), jobs_in(now), nodes, _edited_files(_checksums(before), _checksums(now)))
 
     def edited(self, rows: Sequence[JobEvent]) -> set[str]:
         """Name those of tonight's jobs that are new or changed. Without a record of the start, all are new."""
@@ -143,6 +141,14 @@ class JobChanges:
 def _checksums(record: Record) -> Mapping[str, str]:
     group = record.views.get(JOB_SPECS, {}).get(JOB_SPECS)
     return group.definitions if group else {}
+
+
+def _edited_files(old: Mapping[str, str], new: Mapping[str, str]) -> set[str]:
+    """Return the files that are new or changed, and have not only moved; none if the start has no checksums."""
+    if not old:
+        return set()
+    moved = {checksum for file, checksum in old.items() if file not in new}
+    return {file for file, checksum in new.items() if checksum != old.get(file) and checksum not in moved}
 
 
 def _new_input(what: str, readers: Sequence[str], known: Collection[str]) -> Result:

@@ -63,6 +63,12 @@ def test_a_file_that_has_only_moved_is_not_edited(tmp_path):
     assert JobChanges.between(tmp_path / "old", tmp_path / "new").edited_files == {"b/job"}
 
 
+def test_a_copy_of_a_file_is_new(tmp_path):
+    for name, checksums in {"old": {"a/job": "1"}, "new": {"a/job": "1", "b/job": "1"}}.items():
+        write_record(Record({}, views={JOB_SPECS: {JOB_SPECS: Group({}, definitions=checksums)}}), tmp_path / name)
+    assert JobChanges.between(tmp_path / "old", tmp_path / "new").edited_files == {"b/job"}
+
+
 def test_unset_variables_are_accepted_by_file_and_in_any_order(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
