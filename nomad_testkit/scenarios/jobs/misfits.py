@@ -1,4 +1,4 @@
-"""Fail jobs whose driver does not exist and, on a declared cluster, those that fit no client or have no image."""
+"""Fail jobs whose driver does not exist and, on a declared cluster, those that fit no client."""
 
 import os
 from collections.abc import Mapping
@@ -9,7 +9,6 @@ from nomad_testkit.examples.example import Example
 from nomad_testkit.jobs.declaring import misfit_of, why_impossible
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
-from nomad_testkit.targets.embedded.registry import Registry, job_images
 lazy from nomad_testkit.cluster.cluster import Cluster
 
 Json = Mapping[str, Any]
@@ -69,15 +68,3 @@ def _is_placed(cluster: Cluster, job: Json) -> bool:
     if job["Type"] in ("system", "sysbatch"):  # without any client to try, it reports no failure
         return all(updates.get(group["Name"], {}).get("Place") for group in job["TaskGroups"])
     return not plan.get("FailedTGAllocs")
-
-
-def judge_images(cluster: Cluster, job: Json) -> Outcome | None:
-    """Return the failure of a job whose image neither this machine nor its reachable registry has."""
-    if not cluster.has("embedded"):  # elsewhere each failed pull is a failure
-        return None
-    for image in job_images(job):
-        if Registry(cluster.target).is_unknown(image):
-            seen = f"the registry {image.registry} does not have the image {image}"
-            remedy = "Correct the tag, or push the image before the job uses it."
-            return Outcome(FAILS, seen, failures=(value_of(seen, with_numbers=True),), remedy=remedy)
-    return None

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from nomad_testkit.events import JobEvent
-from nomad_testkit.scenarios.jobs.misfits import judge_images
+from nomad_testkit.scenarios.jobs.images import judge_images
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, WORKS
 from nomad_testkit.scenarios.jobs.proof import STARTS

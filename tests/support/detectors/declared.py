@@ -10,7 +10,7 @@ from nomad_testkit.events import JobEvent
 from nomad_testkit.examples.declared import DeclaredClient, DeclaredCluster
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.results.verdict import judge
-from nomad_testkit.scenarios.jobs import misfits, rounds
+from nomad_testkit.scenarios.jobs import images, misfits, rounds
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
 from support.detectors.case import Cases, raises, stub
 from support.detectors.jobs import concluded
@@ -28,8 +28,8 @@ def misfitting_jobs() -> Cases:
     assert misfit is not None
     yield concluded("no client has its driver", misfit, FAILS, "it fits no declared client")
 
-    with patch.object(misfits, "Registry", stub(**{"return_value.is_unknown.return_value": True})):
-        unknown = misfits.judge_images(cluster, JOB)
+    with patch.object(images, "Registry", stub(**{"return_value.is_unknown.return_value": True})):
+        unknown = images.judge_images(cluster, JOB)
     assert unknown is not None
     yield concluded("its registry does not have its tag", unknown, FAILS, "does not have the image")
 

@@ -1,12 +1,10 @@
-"""A job that fits no declared client, or whose image its registry does not have."""
+"""A job that fits no declared client."""
 
-import subprocess
 from types import SimpleNamespace
 
 import pytest
 
 from nomad_testkit import Example
-from nomad_testkit.ec2.registry import skopeo
 from nomad_testkit.errors import AgentApiError
 from nomad_testkit.scenarios.jobs import misfits
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED
@@ -55,20 +53,3 @@ def test_any_other_example_stays_an_excuse():
     assert (
         misfits.judge_fit(cluster_of(Example.load("nomad-consul-colocated-cluster"), UNPLACED), job("docker")) is None
     )
-
-
-@pytest.mark.parametrize(
-    ("status", "error", "state"),
-    [
-        (1, "reading manifest 1 in quay.io/a/b: manifest unknown", FAILS),
-        (1, "pinging container registry quay.io: dial tcp: lookup quay.io: no such host", None),
-        (1, "reading manifest 1 in quay.io/a/b: requested access to the resource is denied", None),
-        (0, "", None),
-    ],
-)
-def test_only_a_registrys_own_word_fails_a_tag(monkeypatch, status, error, state):
-    monkeypatch.setattr(skopeo, "complete", lambda *_, **__: subprocess.CompletedProcess([], status, "", error))
-    monkeypatch.setattr(misfits, "Registry", lambda target: skopeo.Skopeo("", ""))
-    outcome = misfits.judge_images(cluster_of(None), job("docker"))
-    assert (outcome and outcome.state) == state
-    assert misfits.judge_images(cluster_of(None, has=()), job("docker")) is None
