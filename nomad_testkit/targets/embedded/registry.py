@@ -1,5 +1,6 @@
 """Load container images into an embedded EC2, whose hosts then pull them under their usual names."""
 
+import json
 import os
 import re
 import tempfile
@@ -157,6 +158,18 @@ def load_job_images(target: Source, job: Mapping[str, Any], progress: Progress) 
     if isinstance(target, EmbeddedTarget) and (images := job_images(job)):
         with suppress(TestkitError):
             Registry(target, progress).load_missing(images)
+
+
+def unpacked_size(target: Source, job: Mapping[str, Any]) -> int:
+    """Estimate the bytes that a job's images take on a host, from their manifests; 0 if that is unknown."""
+    total = 0
+    for image in job_images(job) if isinstance(target, EmbeddedTarget) else ():
+        with suppress(TestkitError, ValueError, LookupError, TypeError):
+            if not is_api_name(image.host):
+                found = programs.run("skopeo", "inspect", "--no-tags", f"docker://{image.full}", seconds=30)
+                layers = json.loads(found)["LayersData"]
+                total += sum(layer["Size"] * (1 if layer["MIMEType"].endswith("tar") else 3) for layer in layers)
+    return total
 
 
 def job_images(job: Mapping[str, Any]) -> list[Reference]:
