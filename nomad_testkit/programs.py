@@ -25,6 +25,7 @@ NEEDED = {
     "unshare": "util-linux",
     "setpriv": "util-linux",
     "mount": "mount",
+    "mkfs.ext4": "e2fsprogs",  # for the container images of hosts
     "mmdebstrap": "mmdebstrap",
     "gpg": "gpg",  # mmdebstrap finds the archive's keys with it
     "gpgv": "gpgv",  # the signatures of releases are checked with it
@@ -44,7 +45,6 @@ OPTIONAL = {
     "gpg-agent": "gpg-agent",  # makes keys and signatures
     "haproxy": "haproxy",  # for load balancers
     "mcopy": "mtools",  # for EFI partitions
-    "mkfs.ext4": "e2fsprogs",
     "mkfs.vfat": "dosfstools",
     "mkfs.xfs": "xfsprogs",
     UEFI_FIRMWARE: "ovmf",

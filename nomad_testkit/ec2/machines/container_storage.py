@@ -1,9 +1,10 @@
 """Storage for the container runtimes of a host, on which overlayfs can be mounted.
 
 A host's root is an overlay, which cannot hold the upper directory of another. Docker would fall back to its driver vfs,
-which copies the whole image for each layer and container; containerd and Podman would fail. So a directory of the same
-disk is mounted beside the overlay, and the runtimes' directories become links into it. Unlike a mount point, a link can
-be removed or moved, as scripts do that reset Docker or move it to a volume.
+which copies the whole image for each layer and container; containerd and Podman would fail. So a file system of
+`storage_disks`, or else a directory of the host's disk, is mounted beside the overlay, and the runtimes' directories
+become links into it. Unlike a mount point, a link can be removed or moved, as scripts do that reset Docker or move it
+to a volume.
 """
 
 import contextlib
@@ -52,19 +53,18 @@ ExecStart=-/{_SCRIPT}
 }
 
 
-def create(disk: Path, layers: Iterable[Path], root: ImageRoot, *, owner: int) -> None:
-    """Create the storage on a new disk, with the content that the image has. Raises ImageError and OSError.
+def create(storage: Path, layers: Iterable[Path], root: ImageRoot, *, owner: int) -> None:
+    """Fill the empty storage of a new host with the content that the image has. Raises ImageError and OSError.
 
     `layers` are those of the image, top layer first, with the owners that the host's files have on this machine.
     """
-    storage = disk / STORAGE
-    storage.mkdir()
     storage.chmod(0o755)
     os.chown(storage, owner, owner)
     if owner and not _has_user_attributes(storage):
         storage.rmdir()
         return
-    restore(layers, disk)
+    if saved := _saved_in(layers):
+        _copy(saved, storage)
     root.make_folder(STORAGE)
     root.write(_SCRIPT, _HEAD + script(__file__, "container_storage.sh"), mode=0o755)
     for name, text in _FILES.items():
@@ -84,11 +84,8 @@ def save(storage: Path | str, layer: Path) -> None:
 
 
 def restore(layers: Iterable[Path], folder: Path) -> None:
-    """Copy the storage of an image into a folder, in place of any other. Raises ImageError and OSError.
-
-    It comes from a layer itself, because an overlay of the layers hides the whiteouts of the containers' images.
-    """
-    if saved := next((layer / STORAGE for layer in layers if is_plain_folder(layer, STORAGE)), None):
+    """Copy the storage of an image into a folder, in place of any other. Raises ImageError and OSError."""
+    if saved := _saved_in(layers):
         remove_path(folder / STORAGE)
         _copy(saved, folder / STORAGE)
 
@@ -117,6 +114,11 @@ def adopt(root: Path) -> None:
             # Docker leaves a node of its disk. A character device with the number 0 is a whiteout.
             if stat.S_ISBLK(status.st_mode) or (stat.S_ISCHR(status.st_mode) and status.st_rdev):
                 file.unlink()
+
+
+def _saved_in(layers: Iterable[Path]) -> Path | None:
+    """Find the storage in a layer itself: an overlay of the layers hides the whiteouts of the containers' images."""
+    return next((layer / STORAGE for layer in layers if is_plain_folder(layer, STORAGE)), None)
 
 
 def _copy(source: Path | str, target: Path) -> None:

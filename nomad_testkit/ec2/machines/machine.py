@@ -12,14 +12,13 @@ from nomad_testkit.ec2.api_failures import log_crash
 from nomad_testkit.ec2.machines.boot_budget import Slot
 from nomad_testkit.ec2.machines.nspawn.guest import NspawnGuest
 from nomad_testkit.ec2.machines.qemu.guest import QemuGuest
-from nomad_testkit.ec2.machines.runtime import Cloud, Exit, Guest, PowerAction, log_end
-from nomad_testkit.ec2.machines.spec import EXPLANATION, MachineSpec
+from nomad_testkit.ec2.machines.runtime import CONSOLE_BYTES, Cloud, Exit, Guest, PowerAction, explain_on, log_end
+from nomad_testkit.ec2.machines.spec import MachineSpec
 from nomad_testkit.errors import MachineError, TestkitError
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 
 log = logging.getLogger(__name__)
 
-_CONSOLE_BYTES = 64 * 1024  # what GetConsoleOutput returns on AWS
 _PATIENCE = 5.0
 """Seconds that the first connection may wait for a greeting; each further one may wait twice as long."""
 _LOOK = 1.0
@@ -46,13 +45,11 @@ class Machine:
 
     def console(self) -> str:
         """Return the last 64 KiB of the host's console output."""
-        return log_end(self._folder / "console.log", _CONSOLE_BYTES).replace("\r\n", "\n")
+        return log_end(self._folder / "console.log", CONSOLE_BYTES).replace("\r\n", "\n")
 
     def explain(self, text: str) -> None:
-        """Tell on the console why something fails on this host; only once, because programs try again."""
-        if text not in self.console():
-            with (self._folder / "console.log").open("a") as file:
-                file.write(f"\n{EXPLANATION}{text}\n")
+        """Tell on the console why something fails on this host."""
+        explain_on(self._folder / "console.log", text)
 
     def start(self) -> None:
         """Boot this machine; returns at once."""

@@ -14,7 +14,8 @@ from nomad_testkit.ec2.machines.isolation import IdPool, Isolation
 from nomad_testkit.ec2.machines.kernel.record import Record
 from nomad_testkit.ec2.machines.layers import ImageStore
 from nomad_testkit.ec2.machines.sizes import HostSizes
-from nomad_testkit.ec2.machines.spec import MachineEvents, Volume
+from nomad_testkit.ec2.machines.spec import EXPLANATION, MachineEvents, Volume
+from nomad_testkit.ec2.machines.storage_disks import StorageDisks
 from nomad_testkit.ec2.vpc.network import HostLink
 from nomad_testkit.ssh import CommandResult
 
@@ -22,6 +23,7 @@ SHUTDOWN_GRACE = 240.0
 """Seconds that a host may take to shut down before it is killed: as on EC2, enough for a unit that drains."""
 REACHABLE_GRACE = 180.0
 """Seconds after which a host fails its status checks if its sshd has not answered."""
+CONSOLE_BYTES = 64 * 1024  # what GetConsoleOutput returns on AWS
 
 
 def log_end(path: Path, most_bytes: int) -> str:
@@ -30,6 +32,13 @@ def log_end(path: Path, most_bytes: int) -> str:
         file.seek(max(0, file.seek(0, os.SEEK_END) - most_bytes))
         return file.read(most_bytes).decode(errors="replace")
     return ""
+
+
+def explain_on(console: Path, text: str) -> None:
+    """Tell on a host's console why something fails; only once, because programs try again."""
+    if text not in log_end(console, CONSOLE_BYTES):
+        with console.open("a") as file:
+            file.write(f"\n{EXPLANATION}{text}\n")
 
 
 class PowerAction(enum.Enum):
@@ -59,6 +68,7 @@ class Cloud:
     """Whether hosts reach the internet."""
     trusts_images: bool = False
     """Whether any image boots although the isolation is not full."""
+    storage: StorageDisks = field(default_factory=StorageDisks)
     events: MachineEvents = field(init=False)
     """Set once there is an API, which needs the machines first."""
 

@@ -1,8 +1,10 @@
 """Docker gets overlay2 wherever its directory is, and its images survive a reboot and an image of the host."""
 
+from contextlib import ExitStack
 from pathlib import Path
 
-from support.eventually import SECONDS
+import pytest
+from support.eventually import SECONDS, eventually
 from support.labs.container_images import busybox_archive
 from support.labs.ec2_box import Box, Launch
 
@@ -35,10 +37,28 @@ def assert_has_image(box: Box) -> None:
     assert run(box, listed) == "/etc/added 1000\n"
 
 
-def test_images_survive_reboot_and_create_image(
-    nomad_target: EmbeddedTarget, nomad_example: Example, tmp_path: Path
-) -> None:
-    launch = Launch(nomad_target.ec2, tmp_path, ImageId=nomad_target.image(nomad_example))
+@pytest.fixture(scope="module")
+def launch(nomad_target: EmbeddedTarget, nomad_example: Example, tmp_path_factory: pytest.TempPathFactory) -> Launch:
+    return Launch(nomad_target.ec2, tmp_path_factory.mktemp("key"), ImageId=nomad_target.image(nomad_example))
+
+
+def test_images_larger_than_the_memory_are_on_the_disk_until_their_host_ends(launch: Launch) -> None:
+    with ExitStack() as of_first:
+        first = of_first.enter_context(launch(InstanceType="t3.nano"))
+        loop = run(first, "findmnt --noheadings --output MAJ:MIN --target /var/lib/docker/").strip()
+        backing = Path("/sys/dev/block", loop, "loop/backing_file")
+        file, before = backing.read_text(), launch.cloud.stats().memory_bytes
+        run(first, "head -c 1G /dev/zero > /var/lib/docker/layer && cat /var/lib/docker/layer > /dev/null")
+        assert launch.cloud.stats().memory_bytes - before < 2**28
+        with launch() as later:  # its mount namespace began as a copy of the cloud's
+            run(later, "true")
+            of_first.close()
+            eventually(
+                "the file to be freed", lambda: backing.exists() and backing.read_text(), lambda now: now != file
+            )
+
+
+def test_images_survive_reboot_and_create_image(launch: Launch, tmp_path: Path) -> None:
     with launch(UserData=MOVE_DOCKER) as first:
         assert run(first, "docker info --format '{{.DockerRootDir}}'").endswith("/srv/moby\n")
         first.ssh.put(busybox_archive(tmp_path, "tools:local", files={"etc/deleted": ""}), "tools.tar")

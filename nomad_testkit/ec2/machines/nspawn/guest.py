@@ -7,6 +7,7 @@ import signal
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import IO
 
@@ -22,7 +23,7 @@ from nomad_testkit.ec2.machines.layers import ImageStore, inject, inject_for_old
 from nomad_testkit.ec2.machines.nspawn.attachments import Attachments, unless_ended
 from nomad_testkit.ec2.machines.nspawn.boot_tools import describe_disk, install_boot_tools
 from nomad_testkit.ec2.machines.nspawn.container import Container
-from nomad_testkit.ec2.machines.runtime import REACHABLE_GRACE, SHUTDOWN_GRACE, Cloud, Exit, PowerAction
+from nomad_testkit.ec2.machines.runtime import REACHABLE_GRACE, SHUTDOWN_GRACE, Cloud, Exit, PowerAction, explain_on
 from nomad_testkit.ec2.machines.sizes import HostSize, show_speed
 from nomad_testkit.ec2.machines.spec import MachineSpec, Volume
 from nomad_testkit.ec2.machines.syscalls import detach_mount, pidfd_open, pidfd_send_signal
@@ -70,6 +71,10 @@ class NspawnGuest:
     def disk(self) -> Path:
         """The instance's own disk, which holds its changes to the image."""
         return self._folder / "disk" / "upper"
+
+    @property
+    def _storage(self) -> Path:
+        return self._folder / "disk" / container_storage.STORAGE
 
     @property
     def root(self) -> Path:
@@ -179,6 +184,10 @@ class NspawnGuest:
         run("mount", "-t", "tmpfs", "-o", size, "disk", self._folder / "disk", error=MachineError)
         for name in ("upper", "work"):
             (self._folder / "disk" / name).mkdir()
+        self._storage.mkdir()
+        # The lowest layer is in the cache or in the state directory.
+        beside, explain = self.layers[-1].parent, partial(explain_on, self._folder / "console.log")
+        self._cloud.storage.mount(self._storage, self.spec.root_volume_gib << 30, beside, explain)
         if self._cloud.sizes and self.spec.size:
             self._size = self._cloud.sizes.take(self.spec.size, self._folder, self.disks)
         # Relative names keep the option string short, and need no escaping for overlayfs.
@@ -193,7 +202,7 @@ class NspawnGuest:
             run("mount", "-t", "overlay", "-o", options, name, "root", error=MachineError, cwd=self._folder)
             root = ImageRoot(self.root, owner=self.base)
             layers = [self._folder / layer for layer in lower]
-            container_storage.create(self.disk.parent, layers, root, owner=self.base)
+            container_storage.create(self._storage, layers, root, owner=self.base)
         cloud = self._cloud
         certificate, domain = cloud.ca_pem, cloud.search_domain
         inject(root, self.spec.hostname, certificate=certificate, search_domain=domain, egress=cloud.egress)
@@ -288,6 +297,7 @@ class NspawnGuest:
         )
 
     def destroy(self) -> None:
+        self._cloud.storage.remove(self._storage)
         for name in ("root", "disk"):
             unmount(self._folder / name)
         self.spec.link.detach()
