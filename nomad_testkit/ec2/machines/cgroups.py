@@ -81,6 +81,16 @@ def entering(entries: Iterable[Path]) -> list[str]:
     return ["/bin/sh", "-c", f'{enter}exec "$@"', "sh"]
 
 
+def used_memory(cgroup: Path) -> int | None:
+    """Return the bytes that a cgroup uses, without cached files; None if its hierarchy does not count memory."""
+    for name, prefix in (("memory.current", ""), ("memory.usage_in_bytes", "total_")):
+        if (cgroup / name).is_file():
+            stat = dict(line.split() for line in (cgroup / "memory.stat").read_text().splitlines())
+            cached = sum(int(stat[f"{prefix}{kind}_file"]) for kind in ("active", "inactive"))
+            return int((cgroup / name).read_text()) - cached
+    return None
+
+
 class CgroupTree:
     """The cgroups of one cloud: a parent in each hierarchy, and below it one for each host.
 
@@ -246,13 +256,7 @@ class CgroupTree:
 
         Those are mostly files of images. Hosts share them, and they count for the host that happens to read them first.
         """
-        for parent in self.parents:
-            for name, prefix in (("memory.current", ""), ("memory.usage_in_bytes", "total_")):
-                if (parent / name).is_file():
-                    stat = dict(line.split() for line in (parent / "memory.stat").read_text().splitlines())
-                    cached = sum(int(stat[f"{prefix}{kind}_file"]) for kind in ("active", "inactive"))
-                    return int((parent / name).read_text()) - cached
-        return 0
+        return next((used for parent in self.parents if (used := used_memory(parent)) is not None), 0)
 
     def cpu_seconds(self, host: str = "") -> float:
         """Return the CPU-seconds that a host has used, or all hosts."""

@@ -1,13 +1,15 @@
-"""Judge jobs on a declared cluster, in rounds: one that another has crowded out gets the next round."""
+"""Judge jobs on a declared cluster, in batches and rounds: one that another has crowded out gets the next round."""
 
 import logging
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from nomad_testkit.events import JobEvent
+from nomad_testkit.scenarios.jobs.batches import batches
 from nomad_testkit.scenarios.jobs.images import judge_images
+from nomad_testkit.scenarios.jobs.machine_room import NO_ROOM, judge_disk, remove_images
 from nomad_testkit.scenarios.jobs.options import JobOptions
-from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, WORKS
+from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS
 from nomad_testkit.scenarios.jobs.proof import STARTS
 from nomad_testkit.scenarios.jobs.rows import Row, none_judged, require_none_failed, require_share_judged
 from nomad_testkit.scenarios.jobs.selection import needs, with_needed
@@ -16,6 +18,11 @@ from nomad_testkit.scenarios.jobs.verdicts import ProvedJobs
 lazy from nomad_testkit.cluster.cluster import Cluster
 
 logger = logging.getLogger(__name__)
+
+_IN_BATCHES = (
+    "Not all jobs fit this machine at once. If this one needs another, look up that one's service, "
+    "or use a larger machine."
+)
 
 
 @dataclass(frozen=True)
@@ -31,7 +38,33 @@ class Rounds:
         """Return the last row of each job."""
         __tracebackhide__ = True
         rows: list[Row] = []
-        pending = list(self.jobs)
+        for batch in batches(self.cluster, self.jobs):
+            of_batch = self._batch(batch)
+            if len(batch) < len(self.jobs):
+                _note_absent_jobs(of_batch)
+            rows += of_batch
+        return rows
+
+    def _batch(self, batch: Sequence[JobFile]) -> list[Row]:
+        """The sizes of images are estimates. If they have filled the disk, all that did not work runs in halves."""
+        __tracebackhide__ = True
+        rows = self._rounds(batch)
+        if len(batch) == 1 or not any(row.before and NO_ROOM in row.before.failures for row in rows):
+            return rows
+        down = [row.submission.source for row in rows if not (row.before and row.before.state == WORKS)]
+        again = [job for job in batch if job in down]
+        logger.info("jobs: the disk was full, so %d run again in smaller batches", len(again))
+        rows = [row for row in rows if row.submission.source not in again]
+        middle = len(again) // 2
+        for half in filter(None, (again[:middle], again[middle:])):
+            remove_images(self.cluster)
+            rows += self._batch(half)
+        return rows
+
+    def _rounds(self, batch: Sequence[JobFile]) -> list[Row]:
+        __tracebackhide__ = True
+        rows: list[Row] = []
+        pending = list(batch)
         while pending:
             of_round = self._round(pending)
             later = _crowded_out(of_round)
@@ -51,7 +84,17 @@ class Rounds:
         for row in rows:
             if row.watched and row.before and row.before.state == NOT_JUDGED:
                 row.before = judge_images(self.cluster, row.watched.spec) or row.before
+        for row in rows:
+            if row.before and (full := judge_disk(row.before)) and self.cluster.has("embedded"):
+                row.before = full
         return rows
+
+
+def _note_absent_jobs(rows: Sequence[Row]) -> None:
+    """A job may reach another in a way that its file does not show."""
+    for row in rows:
+        if row.before and row.before.state == FAILS and row.has_run:
+            row.before = replace(row.before, remedy=f"{row.before.remedy} {_IN_BATCHES}".strip())
 
 
 def _crowded_out(rows: Sequence[Row]) -> list[JobFile]:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from nomad_testkit.ec2.machines.cgroups import parse_hierarchies, used_memory
 from nomad_testkit.ec2.machines.isolation import is_of_a_host
 from nomad_testkit.errors import Requirement
 from nomad_testkit.files.disk_space import free_bytes
@@ -22,6 +23,8 @@ IMAGES_FREE = 2**30
 
 MEMORY, INOTIFY = Path("/proc/meminfo"), Path("/proc/sys/fs/inotify/max_user_instances")
 _PROCESSES = Path("/proc")
+_NO_LIMIT = 2**62
+"""Version 1 of cgroups has a larger number in place of `max`."""
 
 
 def limits() -> list[Capacity]:
@@ -30,19 +33,42 @@ def limits() -> list[Capacity]:
 
 
 def memory() -> Capacity | None:
-    """Divide the available memory (proc_meminfo(5)) by that of a host; None if it is unknown."""
-    try:
-        match = re.search(r"^MemAvailable: +(\d+) kB", MEMORY.read_text(), re.MULTILINE)
-    except OSError:
+    """Divide the available memory by that of a host; None if it is unknown."""
+    if (available := available_memory()) is None:
         return None
-    if match is None:
-        return None
-    available = int(match[1]) * 1024
     return Capacity(
         available // HOST_BYTES,
         f"memory left ({available / 2**20:.0f} MiB, of which a host takes {HOST_BYTES / 2**20:.0f})",
         "free memory, or deploy fewer hosts",
     )
+
+
+def available_memory() -> int | None:
+    """Return the bytes that this machine (proc_meminfo(5)) and each cgroup of this process have left, if known."""
+    left = [room for folder in _own_cgroups() if (room := _room_in(folder)) is not None]
+    with suppress(OSError):
+        if match := re.search(r"^MemAvailable: +(\d+) kB", MEMORY.read_text(), re.MULTILINE):
+            left.append(int(match[1]) * 1024)
+    return min(left, default=None)
+
+
+def _own_cgroups() -> list[Path]:
+    """List the cgroups of this process and those above them, in all hierarchies."""
+    try:
+        own = parse_hierarchies(*((_PROCESSES / "self" / name).read_text() for name in ("mountinfo", "cgroup")))
+    except OSError:
+        return []
+    return [above for folder in own for above in (folder, *folder.parents)]
+
+
+def _room_in(cgroup: Path) -> int | None:
+    """Return the bytes that are left under a cgroup's memory limit, if it has one."""
+    for name in ("memory.max", "memory.limit_in_bytes"):
+        with suppress(OSError, ValueError):  # the limit may be `max`
+            limit = int((cgroup / name).read_text())
+            if limit < _NO_LIMIT:
+                return max(0, limit - (used_memory(cgroup) or 0))
+    return None
 
 
 def inotify() -> Capacity | None:

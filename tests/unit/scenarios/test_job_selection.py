@@ -85,7 +85,7 @@ def test_a_job_that_was_crowded_out_gets_another_round_with_those_that_need_it(m
 
     monkeypatch.setattr(rounds, "ProvedJobs", Proved)
     jobs = [job("other"), job("db"), job("api", "db", "cache"), job("cache"), job("huge")]
-    rows: list[Any] = rounds.Rounds(cast("Any", None), jobs, 0, JobOptions()).run()
+    rows: list[Any] = rounds.Rounds(cast("Any", SimpleNamespace(has=lambda _: False)), jobs, 0, JobOptions()).run()
     assert ran == [["api", "cache", "db", "huge", "other"], ["api", "cache", "db", "huge"], ["huge"]]
     assert sorted(row.submission.source.path for row in rows if row.before.state == WORKS) == [
         "api",

@@ -56,6 +56,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, s
             (tmp_path / name).write_text(text)
             monkeypatch.setattr(capacity, name, tmp_path / name)
         monkeypatch.setattr(capacity, "inotify_in_use", lambda: 6)
+        monkeypatch.setattr(capacity, "_PROCESSES", tmp_path)
 
     return has
 
@@ -77,6 +78,37 @@ def test_the_limit_that_is_reached_first_says_how_many_hosts_fit(
     assert found is not None
     assert found.hosts == hosts
     assert limit in found.limit
+
+
+@pytest.mark.parametrize(
+    ("mount", "own", "files"),
+    [
+        ("cgroup2 none rw", "0::/job/step", ("memory.max", "max", "memory.current", "")),
+        (
+            "cgroup none rw,memory",
+            "4:memory:/job/step",
+            ("memory.limit_in_bytes", "9223372036854771712", "memory.usage_in_bytes", "total_"),
+        ),
+    ],
+)
+@pytest.mark.parametrize(("limit", "left"), [(1000, 700), (4000, 1600), (200, 0)])
+def test_a_cgroup_above_this_process_limits_the_memory(
+    machine: Callable[[str, str], None], tmp_path: Path, mount: str, own: str, files: Any, limit: int, left: int
+) -> None:
+    machine(MEMORY, "128")
+    limit_file, unlimited, usage, prefix = files
+    texts = {
+        "self/mountinfo": f"1 0 0:1 / {tmp_path}/cgroup rw - {mount}",
+        "self/cgroup": own,
+        f"cgroup/job/step/{limit_file}": unlimited,
+        f"cgroup/job/{limit_file}": str(limit << 20),
+        f"cgroup/job/{usage}": str(900 << 20),
+        "cgroup/job/memory.stat": f"{prefix}active_file {200 << 20}\n{prefix}inactive_file {400 << 20}",
+    }
+    for name, text in texts.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(f"{text}\n")
+    assert capacity.available_memory() == left << 20
 
 
 def test_a_machine_without_these_files_sets_no_limit(machine: Callable[[str, str], None], tmp_path: Path) -> None:
