@@ -39,10 +39,15 @@ def promote(job: BaseJob, within: float | Deadline) -> None:
             return Broken(f"{deployment} has no canaries; Nomad places them only for an update that replaces tasks")
         if unhealthy := deployment.unhealthy_canaries():
             return led_by(_failing_checks(job, deployment), Pending(unhealthy))
-        job.nomad.put(f"/v1/deployment/promote/{deployment.id}", {"DeploymentID": deployment.id, "All": True})
+        promote_canaries(job, deployment)
         return Ok(None)
 
     _when_ready(job, f"promote {job.id}", attempt, within)
+
+
+def promote_canaries(job: BaseJob, deployment: Deployment) -> None:
+    """Promote those of all groups now. Raises AgentApiError."""
+    job.nomad.put(f"/v1/deployment/promote/{deployment.id}", {"DeploymentID": deployment.id, "All": True})
 
 
 def scale(job: BaseJob, group: str, count: int, within: float | Deadline, crashes: CrashWatch) -> dict[str, Any]:

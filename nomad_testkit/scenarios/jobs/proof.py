@@ -12,11 +12,12 @@ from functools import cache, partial
 from nomad_testkit.checks.causes import RecentLogs, explained_state
 from nomad_testkit.checks.job_state import Goal, JobState
 from nomad_testkit.checks.reachability import CloudRules
-from nomad_testkit.checks.scheduling import awaits_scheduler, judge_state
+from nomad_testkit.checks.scheduling import awaits_scheduler, judge_state, why_no_place
 from nomad_testkit.cluster.answers import FORBIDDEN
 from nomad_testkit.cluster.groups import names_alone, with_names
 from nomad_testkit.errors import AgentApiError, HostError
-from nomad_testkit.jobs.deployments import why_failed
+from nomad_testkit.jobs.changes import promote_canaries
+from nomad_testkit.jobs.deployments import Deployment, deployment_of, why_failed
 from nomad_testkit.jobs.task_output import failed_outputs
 from nomad_testkit.redaction import redact
 from nomad_testkit.results.values import value_of
@@ -27,7 +28,7 @@ from nomad_testkit.scenarios.jobs.conclusions import Working
 from nomad_testkit.scenarios.jobs.crashes import Crashes, without_intended_exits
 from nomad_testkit.scenarios.jobs.health import first_unhealthy, instances_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
-from nomad_testkit.scenarios.jobs.shortfalls import Shortfall
+from nomad_testkit.scenarios.jobs.shortfalls import Shortfall, Unhealthy
 from nomad_testkit.wait import Broken, Deadline, Ok, Pending, wait_until
 lazy from nomad_testkit.cluster.cluster import Cluster
 lazy from nomad_testkit.jobs.job import Job
@@ -62,6 +63,8 @@ class Proof:
     before: Outcome | None = None
     provide: Callable[[str], bool] = lambda event: False
     """Gets the event of a task that waits for data, and returns whether it has provided some."""
+    deploys: int | None = None
+    """The version whose deployment has to succeed. Its healthy canaries are promoted, as an operator would."""
     outcome: Outcome = _UNSEEN
     """What it has shown so far."""
     done: bool = False
@@ -71,6 +74,9 @@ class Proof:
     _logs: RecentLogs = field(default_factory=RecentLogs)
     _state: JobState | None = None
     _up_since: float | None = None
+    _first_run: float | None = None
+    _failing_check: Unhealthy | None = None
+    """The last one that has held up its deployment; a revert stops that allocation."""
     _stuck_since: float | None = None
     _shortest_run: float = math.inf
     """Of the runs that ended as the job's restart block intends."""
@@ -86,6 +92,38 @@ class Proof:
             return True
         return late and not self._is_settling(now)
 
+    @property
+    def is_given_up(self) -> bool:
+        """Whether it has failed before its time was up."""
+        return not self.done and self.is_over(time.monotonic(), late=False)
+
+    @property
+    def is_settling(self) -> bool:
+        """Whether it is up, and only has to stay so."""
+        return self._up_since is not None and time.monotonic() - self._up_since < self._window
+
+    @property
+    def seconds_since_first_run(self) -> float:
+        """How long ago its first task was seen to start; 0 if none has."""
+        return 0 if self._first_run is None else time.monotonic() - self._first_run
+
+    @property
+    def why_unplaced(self) -> str:
+        """Why Nomad has found no client for some of its allocations; empty if it has."""
+        return why_no_place(self._state) if self._state else ""
+
+    @property
+    def steps(self) -> int:
+        """How many allocations its deployment has found healthy."""
+        return sum(alloc.healthy for alloc in self._own(self._state).allocations) if self._state and self.deploys else 0
+
+    def _own(self, state: JobState) -> JobState:
+        """Leave out the allocations of the version that its deployment replaces, or has reverted to."""
+        if self.deploys is None:
+            return state
+        own = tuple(alloc for alloc in state.allocations if alloc.version == self.deploys)
+        return replace(state, allocations=own)
+
     def _is_stuck(self, now: float) -> bool:
         if self._stuck_since is None:
             return False
@@ -99,8 +137,12 @@ class Proof:
 
     def forgive(self) -> None:
         """Start anew, since another job has come up, which this one may have waited for."""
-        self._crashes.forgive()
-        self._stuck_since = None
+        if not self.done:
+            self._crashes.forgive()
+            self._stuck_since = None
+        # A proxy answers 502 until its upstream is there.
+        if self._asked and any(one.has_server_error for one in self._asked[1].values()):
+            self._asked, self.done = (time.monotonic(), self._asked[1]), False
 
     @property
     def _window(self) -> float:
@@ -125,10 +167,14 @@ class Proof:
     def _observe(self, now: float) -> JobState:
         state = explained_state(self.cluster, self.job.nomad, self.job, logs=self._logs)
         allocations = tuple(without_intended_exits(alloc, self.before) for alloc in state.allocations)
-        self._state = state = replace(state, allocations=allocations)
-        self.has_run |= any(alloc.running or alloc.complete or alloc.started_at > 0 for alloc in allocations)
-        self._shortest_run = min([self._shortest_run, *(one.intended_exits.shortest_run for one in state.running)])
-        if self._crashes.note(state, now):
+        version = state.version if self.deploys is None else self.deploys
+        self._state = state = replace(state, allocations=allocations, version=version)
+        own = self._own(state)
+        self.has_run |= any(alloc.running or alloc.complete or alloc.started_at > 0 for alloc in own.allocations)
+        if self.has_run and self._first_run is None:
+            self._first_run = now
+        self._shortest_run = min([self._shortest_run, *(one.intended_exits.shortest_run for one in own.running)])
+        if self._crashes.note(own, now):
             self._up_since = None
         return state
 
@@ -141,8 +187,28 @@ class Proof:
             self._has_started(state, now, rules)
         elif self._may_run_long and shortfalls.runs_quietly(state, verdict):
             self._runs_on(now)
-        else:
+        elif self.deploys is None:
             self._note(self._why_absent(state, verdict), now)
+        else:
+            self._note(self._why_not_deployed(state, verdict), now)
+
+    def _why_not_deployed(self, state: JobState, verdict: Pending | Broken) -> Shortfall:
+        """Judge a job whose deployment has not replaced all allocations, and promote its canaries if that is due."""
+        deployment = deployment_of(state.deployments, state.version, state.version)
+        if deployment and deployment.awaits_promotion([alloc.id for alloc in state.running]):
+            if not deployment.unhealthy_canaries():
+                promote_canaries(self.job, deployment)
+            verdict = Pending(deployment.unhealthy_canaries() or "its canaries are promoted")
+        shortfall = self._why_absent(self._own(state), verdict)
+        if shortfall.state != FAILS or shortfall.reason:
+            return shortfall
+        if why_failed(state.deployments, state.version, state.version):
+            failed = replace(shortfall, is_given_up=True)
+            return shortfalls.with_failing_check(failed, self._failing_check) if self._failing_check else failed
+        running = [alloc for alloc in self._own(state).running if not (alloc.healthy or alloc.idle or alloc.troubled)]
+        instances = instances_of(self.cluster, self.job, running) if running else []
+        self._failing_check = first_unhealthy(self.cluster, self.job, running, instances)
+        return shortfalls.judge_health(self._failing_check) if self._failing_check else shortfall
 
     def _why_absent(self, state: JobState, verdict: Pending | Broken) -> Shortfall:
         has_worked, is_embedded = self.before is not None, self.cluster.has("embedded")
@@ -217,6 +283,8 @@ class Proof:
         self._up_since = self._up_since or now
         if shortfall := shortfalls.judge_settling(state, now - self._up_since, self._window):
             return shortfall
+        if self.deploys is not None and (going_on := _running_deployment(state)):
+            return Shortfall(f"its {going_on} has not ended", is_up=True)
         required = self.before.responding if self.before else ()
         calls = judge_calls(call_job(self.cluster, self.job, state, instances, rules), required)
         if shortfall := shortfalls.judge_ports(calls):
@@ -249,7 +317,7 @@ class Proof:
 
     def conclusion(self) -> Outcome:
         """Return the outcome; that of a failure has what its task wrote."""
-        last, state = self.outcome, self._state or JobState("unknown")
+        last, state = self.outcome, self._own(self._state or JobState("unknown"))
         if last.state == NOT_JUDGED:
             return replace(last, reason=conclusions.why_down(last, state))
         if last.state != FAILS:
@@ -261,6 +329,11 @@ class Proof:
         with suppress(AgentApiError):
             output = next(iter(failed_outputs(self.job.nomad, self.job.allocations())), None)
         return conclusions.judge_failure(last, state, self._crashes.count, output)
+
+
+def _running_deployment(state: JobState) -> Deployment | None:
+    deployment = deployment_of(state.deployments, state.version)
+    return deployment if deployment and deployment.goes_on else None
 
 
 def prove(cluster: Cluster, proofs: Sequence[Proof], within: float, cancelled: Callable[[], bool] = bool) -> None:
@@ -306,10 +379,9 @@ class _Prover:
 
     def _probe(self, end_of_wait: Deadline) -> Ok[bool] | Pending:
         """Look once. Return Ok(True) if all proofs are over, and Ok(False) if only this wait is."""
-        unfinished = [proof for proof in self.proofs if not proof.done]
-        self._look_at(unfinished)
+        self._look_at([proof for proof in self.proofs if not proof.done])
         now = time.monotonic()
-        waiting = [proof for proof in unfinished if not proof.is_over(now, late=self._start.passed)]
+        waiting = [proof for proof in self.proofs if not proof.is_over(now, late=self._start.passed)]
         if not waiting or self._end.passed or self.cancelled():
             return Ok(True)
         if end_of_wait.passed:
@@ -323,13 +395,15 @@ class _Prover:
 
     def _look_at(self, proofs: Sequence[Proof]) -> None:
         down = [proof for proof in proofs if not proof.has_come_up]
+        steps = sum(proof.steps for proof in proofs)
         due = self._without_queued(proofs) if len(down) > THREADS else proofs
         list(self.pool.map(lambda proof: proof.look(time.monotonic(), self._rules), due))
         risen = [proof for proof in down if proof.has_come_up]
-        for proof in proofs:
+        for proof in self.proofs:
             if any(other is not proof for other in risen):
                 proof.forgive()
-        if 0 < len(risen) < len(down):  # many jobs on a small machine come up one after another
+        # Many jobs on a small machine come up one after another, and so do the allocations of an update.
+        if 0 < len(risen) < len(down) or sum(proof.steps for proof in proofs) > steps:
             self._renew_deadlines()
 
     def _without_queued(self, proofs: Sequence[Proof]) -> Sequence[Proof]:

@@ -11,6 +11,7 @@ from support.detectors.jobs import SETTLE, SPEC, Project, Watched
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState
 from nomad_testkit.checks.service_health import ServiceInstance
+from nomad_testkit.cluster.calls import Response
 from nomad_testkit.errors import CheckFailed, DeployError, UsageError
 from nomad_testkit.jobs.deployments import Deployment
 from nomad_testkit.results.of_events import of_job
@@ -43,11 +44,29 @@ def prover(*proofs: Any) -> Any:
 
 
 def starting(name: str = "web", *, rises: bool = False) -> Any:
-    made = stub(done=False, has_come_up=False, settle=0, job=stub(namespace="default", id=name))
+    made = stub(done=False, has_come_up=False, settle=0, steps=0, job=stub(namespace="default", id=name))
     made.configure_mock(
         is_over=lambda *_, **__: rises, **{"look.side_effect": lambda *_: vars(made).update(has_come_up=rises)}
     )
     return made
+
+
+def test_each_healthy_allocation_of_an_update_gives_the_next_one_its_time() -> None:
+    rolling = starting()
+    rolling.look.side_effect = lambda *_: vars(rolling).update(steps=1)
+    looking = prover(rolling)
+    for is_renewed in (True, False):
+        looking._start = PAST
+        looking._look_at([rolling])
+        assert looking._start.passed != is_renewed
+
+
+@pytest.mark.parametrize(("root", "is_done"), [(Response(502, b""), False), (None, True)])
+def test_a_page_with_a_server_error_is_requested_again_once_another_job_is_up(root: Any, is_done: bool) -> None:
+    proxy = Watched().settled(root=root).look(SETTLE).proof
+    assert proxy.done
+    prover(proxy, upstream := starting(rises=True))._look_at([upstream])
+    assert proxy.done == is_done
 
 
 def test_the_wait_ends_with_the_last_proof_and_goes_on_if_its_end_has_moved() -> None:
