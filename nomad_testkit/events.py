@@ -129,6 +129,10 @@ class JobEvent:
     """Whether it has failed, and is not judged since that may be the test's fault."""
     unprovided: tuple[str, ...] = ()
     """The keys, variables, secrets and services that it reads, and that nothing but a placeholder provides."""
+    why_fresh: str = ""
+    """In a review, why an edited job was not tested as an update."""
+    failures_on_base: tuple[str, ...] = ()
+    """In a review, the values of the failure of its base's version."""
 
     @property
     def is_judged(self) -> bool:

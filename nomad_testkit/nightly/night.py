@@ -18,6 +18,7 @@ from nomad_testkit.nightly.review.merge_base import MergeBase
 from nomad_testkit.nightly.revisions.revision import Failures, Revision
 from nomad_testkit.nightly.revisions.versions import Version
 from nomad_testkit.nightly.session.launcher import Tested
+from nomad_testkit.plugin.night_request import BaseRequest
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.model import RunReport, TestRecord
 from nomad_testkit.results.acceptances import Accepted, inherited
@@ -68,6 +69,8 @@ class ExampleRun:
     """Whether the suites that its change cannot affect are left to the night."""
     may_leave_jobs: bool = False
     """Whether the jobs that its change does not concern are left to the night."""
+    base_jobs: BaseRequest | None = None
+    """In a review, where the base's versions of its jobs are."""
     spared: dict[str, str] = field(default_factory=dict)
     """Why a module of the bundled suite need not run, by its name."""
     reused: Sequence[TestRecord] = ()
@@ -151,6 +154,8 @@ class Review:
     """Whether it has the results of a red review, since which only acceptances were added."""
     also_edited: Sequence[str] = ()
     """The changed files that no difference accounts for."""
+    removed_jobs: Sequence[str] = ()
+    """The deleted jobs, if no job has had to run."""
 
 
 @dataclass

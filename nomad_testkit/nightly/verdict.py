@@ -34,6 +34,8 @@ def judge_example(example: ExampleRun) -> Verdict:
     results += jobs.new_inputs(report.jobs, start.baseline.suites.unprovided if start.baseline.suites else None)
     # A review's base starts from nothing, and the branch would inherit these failures.
     edited = set() if example.request.as_base else jobs.edited(report.jobs)
+    if example.base_jobs and example.base_jobs.record and not example.may_leave_jobs:
+        edited = {row.job for row in report.jobs}  # nobody knows how they fared with the base's cluster and settings
     deleted = jobs.deleted(start.commit, earlier, results)
     earlier = jobs.still_expected(earlier, [*deleted, *left_jobs(report)])
     results = jobs.with_removals(results, deleted)

@@ -1,6 +1,6 @@
 """The results of checks, actions and jobs, from their events."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from nomad_testkit.events import CheckEvent, JobEvent
@@ -52,6 +52,11 @@ def of_job(event: JobEvent) -> list[Result]:
             as_regression=regression,
         )
     ]
+
+
+def failures_on_base(events: Iterable[JobEvent]) -> dict[str, Sequence[str]]:
+    """Return the values of each failure that a review has seen in the base's version of a job, by its id."""
+    return {id_of(JOB, event.job): event.failures_on_base for event in events if event.failures_on_base}
 
 
 def _with_obstacle(result: Result, event: JobEvent) -> Result:

@@ -182,7 +182,9 @@ def _skipped_jobs(tonight: Sequence[Result], regressions: Sequence[Result]) -> l
 
 
 def _gone(earlier: Result) -> Result:
-    cause = f"{_named(earlier)} is no longer among the {earlier.kind}s that run; it passed before"
+    cause = f"{_named(earlier)} is no longer among the {earlier.kind}s that run"
+    if earlier.outcome != NOT_JUDGED:  # a review need not have run it on the base
+        cause += "; it passed before"
     return Result(
         earlier.kind, earlier.subject, NOT_JUDGED, cause, LOSS_REMEDY, (GONE,), follows=earlier.follows, is_loss=True
     )

@@ -13,7 +13,7 @@ from nomad_testkit.jobs.search import SUFFIXES
 from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.example_jobs import jobs_of_example
 from nomad_testkit.plugin.session import is_night
-from nomad_testkit.provision.terraform.jobs import rendered_jobs
+from nomad_testkit.provision.terraform.jobs import RenderedJob, rendered_jobs
 from nomad_testkit.results.result import JOB
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
@@ -34,21 +34,24 @@ def example_job_files(cluster: Cluster) -> list[Path]:
 def all_jobs(cluster: Cluster, settings: Settings) -> list[JobFile]:
     """Read what Terraform has rendered, and then the files that are not its templates."""
     rendered = rendered_jobs(cluster, settings.jobs)
-    jobs = []
-    for one in rendered:
-        job = JobFile(
-            Path(one.address),
-            rendered=one.text,
-            rendered_variables=one.variables,
-            is_resource=True,
-            template=one.template,
-        )
-        jobs.append(
-            replace(job, obstacle=Outcome(NOT_JUDGED, one.obstacle)) if one.obstacle else with_spec(cluster, job)
-        )
+    jobs = [job_of_resource(cluster, one) for one in rendered]
     templates = {one.template for one in rendered}
     files = read_jobs(cluster, settings.jobs or jobs_of_example(cluster.example), settings.job_var_file)
     return jobs + [job for job in files if job.file.resolve() not in templates]
+
+
+def job_of_resource(cluster: Cluster, rendered: RenderedJob) -> JobFile:
+    """Parse a job that Terraform has rendered."""
+    job = JobFile(
+        Path(rendered.address),
+        rendered=rendered.text,
+        rendered_variables=rendered.variables,
+        is_resource=True,
+        template=rendered.template,
+    )
+    if rendered.obstacle:
+        return replace(job, obstacle=Outcome(NOT_JUDGED, rendered.obstacle))
+    return with_spec(cluster, job)
 
 
 def provided_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Settings) -> list[JobFile]:

@@ -46,11 +46,13 @@ from nomad_testkit.scenarios.actions import (
 from nomad_testkit.scenarios.balancers.services import Services
 from nomad_testkit.scenarios.balancers.verdicts import try_balancers
 from nomad_testkit.scenarios.jobs.misfits import declared_example
+from nomad_testkit.scenarios.jobs.updates import UpdatedJobs
 from nomad_testkit.scenarios.jobs.verdicts import require_working
 from nomad_testkit.scenarios.sizes import missing_hosts
 from nomad_testkit.suite.declared_jobs import judge_declared_jobs
 from nomad_testkit.suite.late_failures import failing_at_end
 from nomad_testkit.suite.own_jobs import example_job_files, job_options, provided_jobs, wants_proof
+from nomad_testkit.suite.reviewed_jobs import failures_of_other_environments, with_changes
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import group_of
@@ -182,12 +184,14 @@ def test_the_examples_jobs_run(
     if own and (wants_proof(request, nomad_settings) or [job.file for job in own] != files):
         options = job_options(request, nomad_settings, own)
         with failing_at_end(request) as results:
+            results += failures_of_other_environments(request, nomad_cluster, nomad_settings)
             require_working(
                 nomad_cluster,
-                own,
+                with_changes(request, nomad_cluster, nomad_settings, own),
                 settle=nomad_settings.job_settle_time,
                 options=options,
                 meanwhile=lambda events: results.extend(_balancers(request, nomad_cluster, Services(own, events))),
+                kind=UpdatedJobs,
             )
         return
     with failing_at_end(request) as results, ExitStack() as stack:

@@ -9,6 +9,7 @@ mentions `compare`, or if this module is an argument.
 
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -36,10 +37,11 @@ from nomad_testkit.plugin.teardowns import spare_teardown
 from nomad_testkit.provision.terraform.hosts.identities import identities_of
 from nomad_testkit.scenarios.glance import Glance
 from nomad_testkit.scenarios.jobs.misfits import declared_example
-from nomad_testkit.scenarios.jobs.selection import checksums_of
+from nomad_testkit.scenarios.jobs.selection import SPECIFICATIONS, checksums_of, specifications_checksum
 from nomad_testkit.scenarios.jobs.view import job_view, without_stand_ins
 from nomad_testkit.scenarios.views import require_no_leak, standing_leaks, views_of
 from nomad_testkit.suite.own_jobs import all_jobs
+from nomad_testkit.suite.reviewed_jobs import record_of_base, with_changes
 
 if TYPE_CHECKING:
     from nomad_testkit.audit.waivers import Waiver
@@ -75,7 +77,7 @@ def test_nothing_is_lost(
     else:
         record, found = _of_hosts(request, nomad_cluster, _nomad_waivers, earlier, is_intended)
     # Only now: a job gives the hosts nothing new.
-    record, found = _with_jobs(nomad_cluster, nomad_settings, earlier, record, found)
+    record, found = _with_jobs(request, nomad_cluster, nomad_settings, earlier, record, found)
     if file := new_baseline_of(request.config):
         write_record(record, file)
     leaks = standing_leaks(record.views, found.differences)
@@ -115,15 +117,25 @@ def _of_hosts(
 
 
 def _with_jobs(
-    cluster: Cluster, settings: Settings, earlier: Record | None, record: Record, found: Comparison
+    request: pytest.FixtureRequest,
+    cluster: Cluster,
+    settings: Settings,
+    earlier: Record | None,
+    record: Record,
+    found: Comparison,
 ) -> tuple[Record, Comparison]:
     """Add the project's jobs to a record, and their differences to its comparison."""
     files = all_jobs(cluster, settings) if cluster.has("nomad") else []
     jobs = job_view(cluster, files)
     # The checksum of a parsed job also changes with Nomad's defaults, and so with the team's AMI.
     summed = files if declared_example(cluster) else [job for job in files if not (job.spec or job.is_resource)]
-    jobs = replace(jobs, definitions=checksums_of(summed, settings.jobs))
+    jobs = replace(jobs, definitions={**checksums_of(summed), SPECIFICATIONS: specifications_checksum(settings.jobs)})
     view = {JOB_SPECS: {JOB_SPECS: jobs}}
+    if (base := request_of(request.config).base) and base.record:
+        earlier = record_of_base(
+            cluster, base, with_changes(request, cluster, settings, files), replace(record, views=view)
+        )
+        write_record(earlier, Path(base.record))
     if earlier and jobs.sections and not found.is_of_another_cluster:
         of_jobs = compare_views(earlier, Record({}, views=view))
         differences = without_stand_ins([*found.differences, *of_jobs.differences], jobs)

@@ -101,7 +101,7 @@ def _why_jobs_passed(summary: Summary) -> str:
     """Count the jobs of a night that has neither an AMI nor Terraform to speak of."""
     night, rows = summary.night, [row for one in summary.examples for row in news.job_rows(one.report)]
     if night.review and not rows and night.first.planned[1].has_only_jobs:
-        return f"no job has changed since {night.review.base}, or needs one that has"
+        return f"no job is new or edited since {night.review.base}, or needs one that is gone"
     if not any(row.is_judged for row in rows):
         return _why_passed(summary.examples) + _without_jobs(summary)
     reason = f"{sum(row.after == 'works' for row in rows)} of {counted(len(rows), 'job')} worked"

@@ -16,7 +16,7 @@ from nomad_testkit.report.causes import quoted_briefly
 from nomad_testkit.report.closing import Remark, listed, of_example
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.results.result import Result
-from nomad_testkit.words import counted
+from nomad_testkit.words import counted, cut_end
 
 _WIDTH = 100
 
@@ -39,6 +39,8 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
         yield f"left to the night: {', '.join(left)}, since {why}"
     if jobs := left_jobs(report):
         yield f"left to the night: {counted(len(jobs), 'job')} that the change does not concern: {listed(jobs, _WIDTH)}"
+    for row in (row for row in report.jobs if row.why_fresh):
+        yield cut_end(f"not tested as an update: job {row.job}, since {row.why_fresh}", 3 * _WIDTH)
     if reused := reused_suites(example):
         yield f"the base's result: {', '.join(reused)}, whose inputs are the same"
 
@@ -47,7 +49,9 @@ def change_lines(review: Review, examples: Sequence[ExampleSummary]) -> Iterator
     """Yield why everything was tested, and what only the branch accepts."""
     change, plan = review.change, examples[0].run.plan
     if plan and plan.has_only_jobs:
-        if not change.has_same_job_setup:
+        if review.removed_jobs:
+            yield f"removed: {listed([f'job {name}' for name in review.removed_jobs], _WIDTH)}"
+        if examples[0].run.verdict and not examples[0].run.may_leave_jobs:
             yield "all jobs ran, since the change may concern each of them"
     elif reasons := listed(change.build_reasons, _WIDTH):
         has_template = plan is None or bool(plan.recipes)

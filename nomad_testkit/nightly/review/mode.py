@@ -3,12 +3,14 @@
 import shutil
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
+from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 
 from nomad_testkit.amis.keep import last_good
 from nomad_testkit.baseline.host_news import LEFT
 from nomad_testkit.baseline.record import Record
-from nomad_testkit.baseline.record_files import write_record
+from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.errors import TestkitError, UsageError, errors_as
 from nomad_testkit.examples.example import Example
 from nomad_testkit.nightly.mode import Mode
@@ -22,6 +24,12 @@ from nomad_testkit.nightly.request import Repetition
 from nomad_testkit.nightly.review.base_night import OF_ROLLOUT, repeat_rollout, run_base_night
 from nomad_testkit.nightly.review.base_rollouts import BaseRollout, BaseRollouts, rollout_failures, route_of
 from nomad_testkit.nightly.review.inputs import Change
+from nomad_testkit.nightly.review.job_inputs import (
+    base_request,
+    has_same_specifications,
+    needs_no_base_night,
+    removed_if_none_runs,
+)
 from nomad_testkit.nightly.review.merge_base import MergeBase, merge_base
 from nomad_testkit.nightly.review.mistyped import is_mistyped, refuse_unusable
 from nomad_testkit.nightly.review.reach import TEMPLATE
@@ -39,6 +47,7 @@ from nomad_testkit.nightly.verdict import left_jobs, left_suites
 from nomad_testkit.nightly.watch import Watch
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.stored import Inputs
+from nomad_testkit.results.of_events import failures_on_base
 from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.targets.embedded.damage import damage_of
 from nomad_testkit.targets.embedded.imported import ROOT, images_path
@@ -57,6 +66,7 @@ class ReviewMode(Mode):
         super().__init__(night, screen)
         self._damage: dict[str, str] = {}
         self._has_tested_base = False
+        self._has_only_job_files = False
 
     def begin(self) -> Project:
         """Take over the files of the last verdict, unless the command is mistyped."""
@@ -89,10 +99,38 @@ class ReviewMode(Mode):
             review = self._review = night.review = Review(self._base, change)
             for example in night.examples:
                 example.is_untouched = not change.touches(example.name)
+            self._has_only_job_files = all(map(needs_no_base_night, night.touched))
+            with self._reading():
+                for example in night.touched:
+                    self._find_base_jobs(example)
             if night.touched:
-                review.version = tested_version(change.of_base, self._versions())
+                review.version = self._base_version()
                 self._before_acceptances = self._review_before_acceptances()
                 review.is_judged_again = self._before_acceptances is not None
+
+    @cached_property
+    def _checkout(self) -> Path:
+        """A checkout of the base in which nothing runs."""
+        return self._check_out()
+
+    def _find_base_jobs(self, example: ExampleRun) -> None:
+        """Note where an example's earlier jobs are. If it has only jobs and none has to run, it needs no hosts."""
+        review, (project, plan) = self._review, example.planned
+        if not plan.deploys:
+            return
+        base = example.base_jobs = base_request(example, review.change, self._repository, self._checkout)
+        has_same_setup = review.change.has_same_job_setup and has_same_specifications(project.settings, base)
+        # Without some of its files, the base's failures would excuse the branch's.
+        example.may_leave_jobs = plan.has_only_jobs and has_same_setup and not self._missing_inputs()
+        if self._has_only_job_files and example.may_leave_jobs:
+            removed = removed_if_none_runs(project.settings, base, self.screen.detail)
+            example.is_untouched = removed is not None
+            review.removed_jobs = sorted({*review.removed_jobs, *(removed or ())})
+
+    def _base_version(self) -> Version | None:
+        if self._has_only_job_files:  # each session brings the findings of its base
+            return Version(self._review.change.of_base, {}, is_built=False)
+        return tested_version(self._review.change.of_base, self._versions())
 
     @property
     def _red_reviews(self) -> RedReviews:
@@ -140,6 +178,8 @@ class ReviewMode(Mode):
             if self._red:
                 self._review.is_revert = True
                 self.screen.step("base", "starting from the last good night, since the branch reverts to it")
+            elif self._has_only_job_files:
+                return
             elif self._review.version:
                 self.screen.step("base", f"reusing the results of {self._base}")
             else:
@@ -191,9 +231,15 @@ class ReviewMode(Mode):
         """Return the base, whose failures the example inherits."""
         version, candidate = self._review.version, example.candidate
         if self._red:
+            example.may_leave_jobs = False
             if self._red.commit == self._base.commit:  # or else a later commit may have fixed them
                 example.inherited = self._red.failures.get(example.name, {})
             return last_good_night(self.night, example, self.nights)
+        if self._has_only_job_files and example.base_jobs:
+            example.base_jobs = replace(example.base_jobs, record=str(example.places.old_baseline.absolute()))
+            return Revision(origin="base", commit=self._base.commit, subject=self._base.commit[:7])
+        if version is None or example.name not in version.examples:
+            example.may_leave_jobs = False
         if version is None:
             return self._untested_base(example)
         if example.name not in version.examples:
@@ -202,15 +248,15 @@ class ReviewMode(Mode):
         has_same_amis = amis == candidate.amis
         example.inherited = findings.failures
         example.may_leave = self._review.change.is_only_terraform and has_same_amis and not self.request.suites
-        example.may_leave_jobs = example.planned[1].has_only_jobs and self._review.change.has_same_job_setup
         if has_same_amis:
             spare_suites(example, self._review.change, findings)
         with self._reading():
             file, folder = self.night.scratch() / "record.json", None
             write_record(findings.record, file)
             if findings.inputs and candidate.configuration:
-                folder = _root_module(self._check_out(), findings.inputs)
+                folder = _root_module(self._checkout, findings.inputs)
                 findings.inputs.write(folder)
+                example.base_jobs = example.base_jobs and replace(example.base_jobs, configuration=str(folder))
             elif has_same_amis:
                 amis = {}  # there is nothing to roll out
         baseline = Baseline(file, suites_in(findings.record))
@@ -243,6 +289,7 @@ class ReviewMode(Mode):
 
     def attribute(self, example: ExampleRun) -> None:
         """If the rollout has failed, repeat it on the base, to see whether the branch is the cause."""
+        _take_results_of_base(example)
         if example.report.outcome == "passed":
             return
         with example.step("attribution"):
@@ -308,7 +355,7 @@ class ReviewMode(Mode):
         """Keep the AMIs of this review's two sides, and no configuration."""
         night, review = self.night, self._review
         with night.only_warning("no review can reuse these results"):
-            if is_of_its_files(night):
+            if is_of_its_files(night) and not self._has_only_job_files:
                 is_whole = all(map(_has_run_all_suites, night.examples))
                 self.nights.versions.add(version_of(night, review.change.of_branch, with_findings=is_whole))
             if is_of_its_files(night) and review.version and not review.is_revert:
@@ -330,8 +377,19 @@ class ReviewMode(Mode):
         return errors_as(TestkitError, f"the working tree cannot be compared with {self._base}", OSError)
 
 
+def _take_results_of_base(example: ExampleRun) -> None:
+    """Complete the start by what the session has seen of the base's jobs. Raise UsageError."""
+    if example.may_leave_jobs:  # or else they have not run as on the base
+        example.inherited = {**failures_on_base(example.report.jobs), **example.inherited}
+    if example.base_jobs and example.base_jobs.record and (file := Path(example.base_jobs.record)).exists():
+        example.start = replace(example.start, baseline=Baseline(file, suites_in(read_record(file))))
+
+
 def _has_run_all_suites(example: ExampleRun) -> bool:
     if example.verdict is None or example.verdict.missing:
+        return False
+    # A night of the same files has no other environment, and no job that fails only as an update.
+    if (example.base_jobs and example.base_jobs.environments) or any(row.failed for row in example.report.jobs):
         return False
     has_left_a_part = any(name == LEFT for test in example.report.tests for name, _ in test.properties)
     return not (has_left_a_part or left_suites(example.report) or left_jobs(example.report))

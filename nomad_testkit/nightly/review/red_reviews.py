@@ -38,6 +38,7 @@ class Session:
     report: RunReport
     record: str
     junit: str
+    record_of_base: str = ""
 
 
 @dataclass(frozen=True)
@@ -52,7 +53,13 @@ class RedReview:
     def session_of(self, example: ExampleRun) -> launcher.Tested:
         """Restore an example's files, and return its session as today's acceptances end it. Raise OSError."""
         session = next(one for one in self.sessions if one.name == example.name)
-        for file, text in ((example.places.baseline, session.record), (example.places.junit, session.junit)):
+        places = example.places
+        texts = {
+            places.baseline: session.record,
+            places.junit: session.junit,
+            places.old_baseline: session.record_of_base,
+        }
+        for file, text in texts.items():
             if text:
                 write_artifact(file, text)
         tests = tuple(_as_expected(test, example) for test in session.report.tests)
@@ -93,7 +100,9 @@ class RedReviews:
             file.unlink(missing_ok=True)
             return
         sessions = [
-            Session(one.name, one.report, _text_of(one.places.baseline), _text_of(one.places.junit))
+            Session(
+                one.name, one.report, *map(_text_of, (one.places.baseline, one.places.junit, one.places.old_baseline))
+            )
             for one in night.touched
         ]
         red = RedReview(night.first.candidate.amis, _acceptances_of(night), sessions)

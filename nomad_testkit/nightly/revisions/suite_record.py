@@ -5,9 +5,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 
 from nomad_testkit.baseline.migration import stored_record
-from nomad_testkit.baseline.record import FINDINGS, JOBS, REACH, SUITES, TIMERS, UNPROVIDED, Group, Record, Value
+from nomad_testkit.baseline.record import FINDINGS, SUITES, TIMERS, Group, Record
 from nomad_testkit.baseline.sources.findings import facts_of
-from nomad_testkit.baseline.wording import safe_key
+from nomad_testkit.baseline.sources.jobs import job_sections
 from nomad_testkit.bundled_suites import AUDIT
 from nomad_testkit.files.formats import FORMAT, numbered
 from nomad_testkit.provision.terraform.stored import Inputs
@@ -17,14 +17,9 @@ from nomad_testkit.results.result import Result
 
 def suite_record(report: RunReport, results: Sequence[Result] = ()) -> Record:
     """Return a record with only the group of the suites. The audit's warnings are among the facts of the hosts."""
-    pages: dict[str, Value] = {}
-    for event in (event for event in report.jobs if not event.change):
-        pages |= {safe_key(f"{event.job}: {page}"): status for page, status in event.statuses.items() if status}
     entries = [entry for test in report.tests if test.bundled_module != AUDIT.name for entry in test.findings]
     warnings = [(entry["rule"], entry["found"]) for entry in entries if entry["status"] == "warning"]
-    sections = {JOBS: pages, FINDINGS: facts_of(warnings)}
-    sections[REACH] = {port: is_reached for event in report.jobs for port, is_reached in event.reached.items()}
-    sections[UNPROVIDED] = {what: True for event in report.jobs for what in event.unprovided}
+    sections = {**job_sections(report.jobs), FINDINGS: facts_of(warnings)}
     sections |= {name: json.loads(text) for test in report.tests for name, text in test.properties if name == TIMERS}
     return Record({SUITES: Group(sections)}, results=results)
 

@@ -82,7 +82,7 @@ def session_request(example: ExampleRun) -> SessionRequest:
         plans_first=plans_first,
         spent=spent,
         has_only_jobs=example.planned[1].has_only_jobs,
-        is_branch=example.request.base is not None,
+        base=example.base_jobs,
         may_leave_jobs=example.may_leave_jobs,
     )
 

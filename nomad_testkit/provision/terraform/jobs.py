@@ -59,9 +59,20 @@ def rendered_jobs(cluster: Cluster, paths: Sequence[Path] = ()) -> list[Rendered
                 # A state has the type beside each value that may have any.
                 values = {name: one["value"] for name, one in resource.values.items() if isinstance(one, dict)}
                 jobs.append(_rendered(job_address(resource.address), values, own))
-    for folder in _other_roots(paths, own):
+    return jobs + _of_roots(_other_roots(paths, own), run, own, is_stated=True)
+
+
+def planned_jobs(cluster: Cluster, paths: Sequence[Path]) -> list[RenderedJob]:
+    """List the jobs of another version of the project's root configurations, by a plan without providers."""
+    run = Run.by_id(cluster.run_id)
+    return _of_roots(_other_roots(paths, None), run, Workspace.load(run.folder) if run else None, is_stated=False)
+
+
+def _of_roots(folders: Sequence[Path], run: Run | None, own: Workspace | None, *, is_stated: bool) -> list[RenderedJob]:
+    jobs = []
+    for folder in folders:
         with tempfile.TemporaryDirectory(prefix="jobs-", dir=run.folder if run else None) as scratch:
-            jobs += _planned(folder, own, Path(scratch))
+            jobs += _planned(folder, own, Path(scratch), is_stated=is_stated)
     return jobs
 
 
@@ -85,8 +96,7 @@ def _other_roots(paths: Sequence[Path], own: Workspace | None) -> list[Path]:
     return [folder for folder in dict.fromkeys(found) if folder not in called]
 
 
-def _planned(folder: Path, own: Workspace | None, scratch: Path) -> list[RenderedJob]:
-
+def _planned(folder: Path, own: Workspace | None, scratch: Path, *, is_stated: bool) -> list[RenderedJob]:
     try:
         tool = find_tool(own.tool if own else None, folder)
         workspace, planned = plan_jobs(folder, tool, own.selected if own else DEFAULT_WORKSPACE, scratch)
@@ -95,7 +105,8 @@ def _planned(folder: Path, own: Workspace | None, scratch: Path) -> list[Rendere
         addresses = job_resources(Module.read(folder)) or [f"the jobs of {folder.name}"]
         return [RenderedJob(address, "", {}, None, obstacle) for address in addresses]
     line = f"a plan without providers stands in for the apply of {folder}: it renders the jobs, and creates nothing"
-    substitutions.state(line, logger.info)
+    if is_stated:
+        substitutions.state(line, logger.info)
     return [_rendered(job.address, job.values, workspace, job.obstacle) for job in planned]
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from nomad_testkit.errors import UsageError, near_miss
-from nomad_testkit.scenarios.jobs.sources import job_paths, require_list
+from nomad_testkit.scenarios.jobs.sources import JobFile, job_paths, require_list
 from nomad_testkit.settings import values
 lazy from nomad_testkit.operations.vault import Vault
 
@@ -28,6 +28,8 @@ class JobOptions:
     """The names of the jobs that the baseline has judged."""
     unprovided_before: Collection[str] = ()
     """What nothing but a placeholder provided then."""
+    left_out: Sequence[JobFile] = field(default=(), compare=False)
+    """The jobs that a review starts only if another one may need them."""
 
     def only_for(self, ids: Collection[str]) -> JobOptions:
         """Leave out what is about other jobs."""

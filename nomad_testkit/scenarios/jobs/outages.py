@@ -147,11 +147,11 @@ class Verdict:
     fails: bool = False
 
 
-def judge(name: str, service: Service, lacking: Sequence[str]) -> Verdict:
-    """Judge the requests to a service; `lacking` is what it would need to survive a drain."""
+def judge(name: str, service: Service, lacking: Sequence[str], change: str = "a drain") -> Verdict:
+    """Judge the requests to a service; `lacking` is what it would need to survive the change."""
     if not lacking and (why := _why_unproven(service.results, service.watch)):
         return Verdict(
-            f"the outage of {name} is not measured, although it is built to survive a drain: {why}", fails=True
+            f"the outage of {name} is not measured, although it is built to survive {change}: {why}", fails=True
         )
     sent = len(service.results.measured)
     if not sent:
@@ -160,11 +160,11 @@ def judge(name: str, service: Service, lacking: Sequence[str]) -> Verdict:
         return Verdict(f"{name} had no outage in {sent} requests")
     seen = f"{name} lost {service.losses} of {sent} requests, with a longest outage of {service.longest_outage:.1f} s"
     if lacking:
-        return Verdict(f"{seen}; to survive a drain it needs {', '.join(lacking)}")
+        return Verdict(f"{seen}; to survive {change} it needs {', '.join(lacking)}")
     if service.losses < _OUTAGE:
         return Verdict(seen)
     causes = "; ".join(service.results.explain(discovered=True)[:2])
-    return Verdict(f"{seen}, although it is built to survive a drain: {causes}", fails=True)
+    return Verdict(f"{seen}, although it is built to survive {change}: {causes}", fails=True)
 
 
 def _why_unproven(results: Results, watch: Watch) -> str:
@@ -214,9 +214,14 @@ def _lacks_of_group(group: Json, service: Json) -> Iterator[str]:
         yield f"a count above {at_once}"
     if not service.get("Checks") or migrate.get("HealthCheck") == "task_states":
         yield "a check that its migrate block waits for"
+    yield from lacks_to_leave(group, service, others_move=True)
+
+
+def lacks_to_leave(group: Json, service: Json, *, others_move: bool) -> Iterator[str]:
+    """Yield what a group lacks, so that its allocations stop only when no caller uses them any more."""
     # A group's delay is for the group's services, and a task's for those of the task.
     owner = next((task for task in group["Tasks"] if any(one is service for one in task.get("Services") or ())), group)
     if (owner.get("ShutdownDelay") or 0) < _LEAST_DELAY * 1e9:
         yield f"a shutdown_delay of {_LEAST_DELAY:g}s or more in {owner['Name']}"
-    if restarts_with_services(group):
+    if others_move and restarts_with_services(group):
         yield "a change_mode other than restart for the template that lists services"

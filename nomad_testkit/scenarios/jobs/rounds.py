@@ -14,7 +14,7 @@ from nomad_testkit.scenarios.jobs.proof import STARTS
 from nomad_testkit.scenarios.jobs.rows import Row, none_judged, require_none_failed, require_share_judged
 from nomad_testkit.scenarios.jobs.selection import needs, with_needed
 from nomad_testkit.scenarios.jobs.sources import JobFile
-from nomad_testkit.scenarios.jobs.verdicts import ProvedJobs
+from nomad_testkit.scenarios.jobs.updates import UpdatedJobs
 lazy from nomad_testkit.cluster.cluster import Cluster
 
 logger = logging.getLogger(__name__)
@@ -78,7 +78,7 @@ class Rounds:
     def _round(self, pending: Sequence[JobFile]) -> list[Row]:
         files = with_needed(pending, self.jobs)
         options = self.options.only_for({file.written_id() for file in files})
-        with ProvedJobs(self.cluster, "", self.settle, STARTS, options).running(files) as proved:
+        with UpdatedJobs(self.cluster, "", self.settle, STARTS, options).running(files) as proved:
             proved.prove_first()
         rows = [row for row in proved.rows if row.submission.source in pending]
         for row in rows:

@@ -2,12 +2,16 @@
 
 import re
 import tempfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.baseline.record import Facts
+from nomad_testkit.baseline.views.job_services import service_facts
 from nomad_testkit.checks.retries import once_started
 from nomad_testkit.errors import AgentApiError, UsageError, WriteRefused, causes_of
 from nomad_testkit.jobs.files import Text, assignments, canonical, check_var_files, read_source, shared_variables
@@ -24,6 +28,14 @@ _LACKING = re.compile(
     r"Vault.*not enabled|nonexistent (node pool|namespace)|[Pp]ermission denied|Enterprise|is disabled"
 )
 """A refusal that is about the cluster, not about the job."""
+
+
+class Change(Enum):
+    """What a review's branch has done to a job."""
+
+    NEW = auto()
+    EDITED = auto()
+    DELETED = auto()
 
 
 @dataclass(frozen=True)
@@ -43,16 +55,43 @@ class JobFile:
     """The file from which Terraform has rendered it, if that is known."""
     is_asked_for: bool = True
     """Whether it is meant to run on this cluster."""
+    environment: str = ""
+    """The var file of another environment, with whose values a review tests it."""
+    folder: Path | None = None
+    """For a version of a review's base, the directory in its checkout that corresponds to the current one."""
+    change: Change | None = field(default=None, compare=False)
+    earlier: JobFile | None = field(default=None, compare=False, repr=False)
+    """The base's version of an edited job."""
 
     @property
     def path(self) -> str:
         """Its path, relative to the current directory if it is below it."""
-        return str(self.file.relative_to(Path.cwd()) if self.file.is_relative_to(Path.cwd()) else self.file)
+        here = self.folder or Path.cwd()
+        return str(self.file.relative_to(here) if self.file.is_relative_to(here) else self.file)
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """Its namespace and id; if it is not parsed, its path."""
+        return (self.spec.get("Namespace") or "default", self.spec["ID"]) if self.spec else ("", self.path)
+
+    @property
+    def versions(self) -> list[JobFile]:
+        """The job, and the base's version if that is another."""
+        return [self, self.earlier] if self.earlier else [self]
+
+    @cached_property
+    def services(self) -> Facts:
+        """What it registers and looks up."""
+        return service_facts(self.spec, str) if self.spec else {}
 
     @property
     def source(self) -> str | Path:
         """What `read_source` takes."""
         return self.rendered or self.file
+
+    def in_environment(self, name: str) -> JobFile:
+        """Return the job, and its base's version, as those of another environment."""
+        return replace(self, environment=name, earlier=self.earlier and self.earlier.in_environment(name))
 
     def written_id(self) -> str:
         """Return its id, which even a file that cannot be parsed may show; else nothing."""
@@ -112,10 +151,15 @@ def read_jobs(cluster: Cluster, patterns: Iterable[str | Path], var_files: Itera
         raise UsageError(f"expected {expected}") from None
     except OSError as error:
         raise UsageError(f"{error.filename} cannot be read: {error.strerror}") from error
-    jobs: list[JobFile] = []
+    return [job if job.obstacle else with_spec(cluster, job) for job in unparsed_jobs(paths, shared)]
+
+
+def unparsed_jobs(patterns: Iterable[Path], var_files: Sequence[Path]) -> list[JobFile]:
+    """List the jobs of some files, directories and globs, each with its variables. Raises OSError."""
+    jobs, paths = list[JobFile](), job_files(patterns)
     for path in paths:
         try:
-            jobs.append(with_spec(cluster, JobFile(path, shared_variables(path, shared, paths))))
+            jobs.append(JobFile(path, shared_variables(path, var_files, paths)))
         except UsageError as error:
             jobs.append(JobFile(path, obstacle=refusal(error)))
     return jobs

@@ -3,19 +3,20 @@
 import json
 import logging
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Any
 
 from nomad_testkit.agents.clients.nomad import JOB_PREFIX
 from nomad_testkit.checks.retries import once_started
-from nomad_testkit.errors import AgentApiError, UsageError
+from nomad_testkit.errors import AgentApiError, JobError, UsageError
 from nomad_testkit.jobs.copies import own_namespace
 from nomad_testkit.jobs.demands import Needs, ready_clients
 from nomad_testkit.jobs.job import Job
 from nomad_testkit.scenarios.api_errors import as_api_errors
 from nomad_testkit.scenarios.jobs.ignored import ignored_settings
+from nomad_testkit.scenarios.jobs.misfits import declared_example
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, Outcome
 from nomad_testkit.scenarios.jobs.placeholders import STAND_IN
 from nomad_testkit.scenarios.jobs.prerequisites import provide_namespace
@@ -27,6 +28,8 @@ logger = logging.getLogger(__name__)
 
 Json = dict[str, Any]
 _OWN = re.compile(rf"{JOB_PREFIX}|probe-(batch|service|http)-[0-9a-f]{{6}}$")
+_LONGEST_HEALTHY_TIME = 10 * 10**9
+"""Nomad's default min_healthy_time, in nanoseconds. A review waits that long for each step of a deployment."""
 _AGAIN = re.compile(r"No cluster leader|leadership lost|not the leader|connection refused|connection reset|EOF\s*$")
 
 
@@ -50,6 +53,10 @@ class Submission:
     """Its file, if the servers after a change would make another job of it than the one that they have."""
     is_paused: bool = False
     """Whether it was stopped for the time of a change, and is submitted again afterwards."""
+    is_update: bool = False
+    """Whether its file replaces the version that `job` runs."""
+    _may_shrink: bool = True
+    _is_refused: bool = False
     _edits: frozenset[str] = frozenset()
     _first: tuple[str, Json] | None = field(default=None, repr=False)
     """The version of the servers that accepted the file first, and the job as they stored it."""
@@ -72,14 +79,42 @@ class Submission:
     def name(self) -> str:
         """Its id, with a namespace other than the default one; or else its file."""
         if self.key is None:
-            return self.source.file.name if self.source else ""
-        return self.key[1] if self.key[0] == "default" else f"{self.key[1]} in {self.key[0]}"
+            name = self.source.file.name if self.source else ""
+        else:
+            name = self.key[1] if self.key[0] == "default" else f"{self.key[1]} in {self.key[0]}"
+        return f"{name} with {self.source.environment}" if self.source and self.source.environment else name
+
+    @property
+    def is_shrunk(self) -> bool:
+        """Whether the test has lowered one of its counts."""
+        return bool(self._counts)
+
+    def successor(self, file: JobFile) -> Submission:
+        """Return the submission that updates this one's job to another file. Raises as `Job.stop`."""
+        while self._runs:
+            self._runs.pop().stop()
+        # Declared clients that had room for the old version stand for production, which needs room for the new one.
+        may_shrink = self.is_shrunk or not declared_example(self.cluster)
+        return Submission(
+            self.cluster, file, self.job, is_update=True, _may_shrink=may_shrink, _submitted=self._submitted
+        )
+
+    def is_only_refused_as_update(self) -> bool:
+        """Return whether Nomad has refused it as an update, and would accept it as a new job."""
+        if not (self._is_refused and self.source and self.source.spec):
+            return False
+        spec = self._fitted(self.source.spec)
+        try:
+            self._plan(spec | {"ID": f"{JOB_PREFIX}{spec['ID']}"})
+        except AgentApiError:
+            return False
+        return True
 
     def submit(self, spec: Json, namespaces: ExitStack) -> Outcome | None:
         """Submit its file, unless the id is taken; return what keeps it from running. Raises as `submitted`."""
         cluster, namespace = self.cluster, own_namespace(spec) or "default"
         for place in {namespace, cluster.nomad.namespace} if not cluster.has("dedicated") else {namespace}:
-            if cluster.nomad.in_namespace(place).find_job(spec["ID"]):
+            if not self.is_update and cluster.nomad.in_namespace(place).find_job(spec["ID"]):
                 return Outcome(NOT_JUDGED, f"the namespace {place} has a job with its id, which is left alone")
         if cluster.has("dedicated"):
             provide_namespace(cluster, namespace, namespaces)
@@ -107,10 +142,11 @@ class Submission:
 
     def _shrink(self, spec: Json) -> None:
         """Lower the counts that the test's few clients have no room for, to at most one allocation for each client."""
-        if spec["Type"] != "service":
+        if spec["Type"] != "service" or not self._may_shrink:
             return
         clients = len(self.cluster.nomad_clients)
-        failed = self._plan(self._fitted(spec)).get("FailedTGAllocs") or {}
+        # A canary without room is no reason for a lower count.
+        failed = self._plan(_with_updates(self._fitted(spec), lambda _: {"Canary": 0})).get("FailedTGAllocs") or {}
         for group in (group for group in spec["TaskGroups"] if group["Name"] in failed):
             if (room := group["Count"] - 1 - failed[group["Name"]]["CoalescedFailures"]) > 0:
                 self._counts[group["Name"]] = count = min(room, clients)
@@ -119,10 +155,23 @@ class Submission:
 
     def _fitted(self, spec: Json) -> Json:
         lower = {name: {"Count": count, "Scaling": None} for name, count in self._counts.items()}
-        return spec | self.changes | {"TaskGroups": [one | lower.get(one["Name"], {}) for one in spec["TaskGroups"]]}
+        spec = spec | self.changes | {"TaskGroups": [one | lower.get(one["Name"], {}) for one in spec["TaskGroups"]]}
+        if self.source and (self.source.earlier or self.source.folder):
+            return _with_updates(spec, _shorter_healthy_time)
+        return spec
 
     def _register(self, spec: Json) -> None:
-        self.job = self._submitted.enter_context(self.cluster.submitted(json.dumps(self._fitted(spec)), keep_id=True))
+        text = json.dumps(self._fitted(spec))
+        if not (self.is_update and self.job):
+            self.job = self._submitted.enter_context(self.cluster.submitted(text, keep_id=True))
+            return
+        try:
+            self.job.update(text, may_crash=True)  # the proof counts its crashes
+        except JobError as error:
+            if not isinstance(error.__cause__, AgentApiError):
+                raise UsageError(str(error)) from error
+            self._is_refused = error.__cause__.status is not None
+            raise error.__cause__ from None
 
     def _plan(self, spec: Json) -> Json:
         """Let the servers validate and schedule a job as for a submission, without a change. Raises AgentApiError."""
@@ -226,6 +275,20 @@ class Submission:
         """Stop and purge all that was submitted or launched. Raises as `Job.stop`."""
         with self._submitted:
             self.stop_runs()
+
+
+def _with_updates(spec: Json, changes: Callable[[Json], Json]) -> Json:
+    """Return a job in which each update block has the fields that `changes` returns for it."""
+
+    def changed(owner: Json) -> Json:
+        return owner | {"Update": owner["Update"] | changes(owner["Update"])} if owner.get("Update") else owner
+
+    return changed(spec) | {"TaskGroups": [changed(group) for group in spec["TaskGroups"]]}
+
+
+def _shorter_healthy_time(update: Json) -> Json:
+    is_long = (update.get("MinHealthyTime") or 0) > _LONGEST_HEALTHY_TIME
+    return {"MinHealthyTime": _LONGEST_HEALTHY_TIME} if is_long else {}
 
 
 def _edits(diff: Json, path: str = "") -> Iterator[str]:

@@ -62,6 +62,8 @@ class ProvedJobs:
         self._traffic = stack.enter_context(ExitStack())
         self._services: Mapping[str, outages.Service] = {}
         self._nodes: set[str] = set()
+        self._proofs: dict[str, Proof] = {}
+        """The last proof of each job, by its name."""
         self._cancelled = threading.Event()
         self.rows: list[Row] = []
         self.is_reported = False
@@ -117,6 +119,11 @@ class ProvedJobs:
     def submit(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]) -> None:
         """Bring what the files need, submit them, and add the jobs that are `present`."""
         __tracebackhide__ = True
+        self._prepare(files, present)
+        self._start(files)
+
+    def _prepare(self, files: Sequence[JobFile], present: Iterable[Mapping[str, Any]]) -> None:
+        __tracebackhide__ = True
         self.rows += [Row(Submission.present(self._cluster, stub)) for stub in present]
         if self._options.checks or self._options.once:
             self._options.require_known({row.id for row in self.rows} | {file.written_id() for file in files})
@@ -125,6 +132,8 @@ class ProvedJobs:
             self._specifications.apply(self._options.paths)
             if self._options.pre_script:
                 prerequisites.run_pre_script(self._cluster, self._options.pre_script)
+
+    def _start(self, files: Sequence[JobFile]) -> None:
         firsts: dict[tuple[str, str] | None, JobFile] = {}
         # Services come first, as they have after a change: a batch job gets the room that they leave.
         for file in sorted(files, key=lambda file: (file.spec or {}).get("Type") in ("batch", "sysbatch")):
@@ -152,12 +161,20 @@ class ProvedJobs:
         known = _FAILED.get((self._cluster.run_id, row.submission.name))
         if self._change and known and known[:2] == (row.submission.source, self._options):
             return known[2]  # a change is judged only by the jobs that work
-        if misfit := judge_drivers(self._cluster, spec) or judge_fit(self._cluster, spec):
+        if misfit := judge_drivers(self._cluster, spec) or self._misfit(row.submission.source, spec):
             return misfit
         if self._may_fill_in:
             prerequisites.provide_namespace(self._cluster, spec.get("Namespace") or "default", self._stack)
             self._data.fill(row.submission.name, data_read_by(spec))
         return row.submission.submit(spec, self._stack)
+
+    def _misfit(self, source: JobFile | None, spec: dict[str, Any]) -> Outcome | None:
+        """The declared clients are those of one environment. They count for another only if its base fits them."""
+        if source and source.environment:
+            earlier = source.earlier.spec if source.earlier else None
+            if earlier is None or judge_fit(self._cluster, earlier):
+                return None
+        return judge_fit(self._cluster, spec)
 
     @property
     def _may_fill_in(self) -> bool:
@@ -175,16 +192,20 @@ class ProvedJobs:
             self._prove_before(second)
         if self._cancelled.is_set():
             return
-        proved = [row for row in self.rows if row.watched and row.before]
+        self._conclude(self.rows, self._checks)
+        if not self._change and self._cluster.has("dedicated"):
+            self._note_unprovided()
+
+    def _conclude(self, rows: Sequence[Row], checks: OwnChecks) -> None:
+        """Run the project's checks of the jobs that have had their first proof, and settle their outcomes."""
+        proved = [row for row in rows if row.watched and row.before]
         self._set_aside_stopped(proved)
-        for row, why in self._checks.failures([row for row in proved if _state(row.before) == WORKS], "before"):
+        for row, why in checks.failures([row for row in proved if _state(row.before) == WORKS], "before"):
             row.before = Outcome(FAILS, why)
-        unjudged = [row for row in proved if _state(row.before) == NOT_JUDGED]
+        unjudged = [row for row in self.rows if row.watched and _state(row.before) == NOT_JUDGED]
         specs = [row.submission.job.spec for row in unjudged if row.submission.job]
         for row in proved:
             self._conclude_first(row, specs)
-        if not self._change and self._cluster.has("dedicated"):
-            self._note_unprovided()
 
     def _note_unprovided(self) -> None:
         read = [(row, file.spec) for row in self.rows if (file := row.submission.source) and file.spec]
@@ -255,23 +276,35 @@ class ProvedJobs:
         return all(one in self._options.unprovided_before for one in own)
 
     def _proved(self, rows: Sequence[Row]) -> Iterator[tuple[Row, Outcome]]:
-        proofs = []
+        watched = []
         for row in rows:
-            try:
-                started = row.submission.started()
-            except (UsageError, AgentApiError) as error:
-                started = refusal(error)
-            if isinstance(started, Outcome):
-                yield row, started
+            if obstacle := self._begin_proof(row):
+                yield row, obstacle
             else:
-                row.watched = started
-                proofs.append((row, self._proof(row, started)))
-        if proofs:
-            logger.info("jobs: proving %s", ", ".join(row.submission.name for row, _ in proofs))
-            prove(self._cluster, [proof for _, proof in proofs], self._within, self._cancelled.is_set)
+                watched.append(row)
+        if watched:
+            logger.info("jobs: proving %s", ", ".join(row.submission.name for row in watched))
+            self._watch(watched)
+        proofs = [(row, self._proofs[row.submission.name]) for row in watched]
         for row, proof in proofs:
             row.has_run = row.has_run or proof.has_run
         yield from ((row, proof.conclusion()) for row, proof in proofs if proof.done or not self._cancelled.is_set())
+
+    def _begin_proof(self, row: Row) -> Outcome | None:
+        """Give a job a new proof, or return why it can have none."""
+        try:
+            started = row.submission.started()
+        except (UsageError, AgentApiError) as error:
+            return refusal(error)
+        if isinstance(started, Outcome):
+            return started
+        row.watched = started
+        self._proofs[row.submission.name] = self._proof(row, started)
+        return None
+
+    def _watch(self, rows: Sequence[Row]) -> None:
+        proofs = [self._proofs[row.submission.name] for row in rows]
+        prove(self._cluster, proofs, self._within, self._cancelled.is_set)
 
     def _proof(self, row: Row, job: Job) -> Proof:
         def provide(event: str) -> bool:
@@ -426,13 +459,14 @@ def require_working(
     settle: float = SETTLE,
     options: JobOptions = _DEFAULTS,
     meanwhile: Callable[[Sequence[JobEvent]], object] = lambda events: None,
+    kind: type[ProvedJobs] = ProvedJobs,
 ) -> None:
     """Run and prove jobs. Raises CheckFailed with each that fails, and if none could be judged.
 
     `meanwhile` gets their rows while they still run. Raises NothingLookedAt if the user has asked for none to run.
     """
     __tracebackhide__ = True
-    with ProvedJobs(cluster, "", settle, STARTS, options).running(files) as proved:
+    with kind(cluster, "", settle, STARTS, options).running(files) as proved:
         proved.prove_first()
         exceeded = exceeded_limits(cluster, proved.rows) if cluster.has("dedicated") else []
         events = proved.report()

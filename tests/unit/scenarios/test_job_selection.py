@@ -1,23 +1,20 @@
 """Which jobs of a declared cluster a review runs, in which rounds, and what it requires of them."""
 
 from contextlib import nullcontext
-from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
-from nomad_testkit.baseline.record import Group
-from nomad_testkit.baseline.views.job_services import service_facts
-from nomad_testkit.baseline.views.jobs import FILE
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.events import JobEvent
 from nomad_testkit.scenarios.jobs import rounds
+from nomad_testkit.scenarios.jobs.base_versions import paired
 from nomad_testkit.scenarios.jobs.options import JobOptions
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.scenarios.jobs.rows import Row
-from nomad_testkit.scenarios.jobs.selection import checksums_of, concerned, with_needed
+from nomad_testkit.scenarios.jobs.selection import concerned, in_order, with_needed
 from nomad_testkit.scenarios.jobs.sources import JobFile
 
 
@@ -31,10 +28,10 @@ def job(name, *looks_up, service=None, image="1", file=None):
 BASE = [job("db"), job("api", "db"), job("web", "api", "cache"), job("cache"), job("proxy", "web"), job("other")]
 
 
-def chosen(jobs, paths=()):
-    sections = {f"job {one.path}": {**service_facts(one.spec or {}, str), FILE: one.path} for one in BASE}
-    earlier = Group(sections, definitions=checksums_of(BASE, ()))
-    return sorted(one.path for one in with_needed(concerned(jobs, checksums_of(jobs, paths), earlier), jobs))
+def chosen(jobs):
+    marked, deleted = paired(jobs, BASE)
+    every = [*marked, *deleted]
+    return sorted(one.path for one in with_needed(concerned(every), every))
 
 
 def changed(*jobs, without=""):
@@ -50,7 +47,11 @@ def changed(*jobs, without=""):
         (changed(job("db", image="2")), "api db"),
         (changed(job("api", "db", image="2")), "api cache db web"),
         (changed(job("db", service="renamed")), "api db"),
-        (changed(without="db"), "api"),
+        (changed(without="db"), "api db"),
+        (changed(job("web", "api")), "api cache db proxy web"),
+        (changed(JobFile(Path("db"))), "db"),
+        (changed(job("db", file="moved"), without="db"), ""),
+        (changed(job("store", service="db", file="db")), "api db db"),
         (changed(without="other"), ""),
         (changed(job("db", file="prod/db")), "api prod/db"),
     ],
@@ -59,9 +60,10 @@ def test_a_review_runs_what_its_change_concerns(jobs, expected):
     assert chosen(jobs) == expected.split()
 
 
-def test_a_changed_specification_concerns_all_jobs(tmp_path):
-    (tmp_path / "a.nv.hcl").write_text('path = "a"\nitems = { a = "1" }\n')
-    assert len(chosen(BASE, [tmp_path])) == len(BASE)
+def test_a_job_comes_after_those_that_it_needs():
+    jobs = [*BASE, job("hen", "egg", "db"), job("egg", "hen")]
+    waves = [sorted(one.path for one in wave) for wave in in_order(jobs)]
+    assert waves == [["cache", "db", "other"], ["api", "egg", "hen"], ["web"], ["proxy"]]
 
 
 def row_of(file, outcome):
@@ -83,7 +85,7 @@ def test_a_job_that_was_crowded_out_gets_another_round_with_those_that_need_it(m
             self.rows = [row_of(one, outcomes.get(one.path, Outcome(WORKS, ""))) for one in files]
             return nullcontext(self)
 
-    monkeypatch.setattr(rounds, "ProvedJobs", Proved)
+    monkeypatch.setattr(rounds, "UpdatedJobs", Proved)
     jobs = [job("other"), job("db"), job("api", "db", "cache"), job("cache"), job("huge")]
     rows: list[Any] = rounds.Rounds(cast("Any", SimpleNamespace(has=lambda _: False)), jobs, 0, JobOptions()).run()
     assert ran == [["api", "cache", "db", "huge", "other"], ["api", "cache", "db", "huge"], ["huge"]]
@@ -94,25 +96,6 @@ def test_a_job_that_was_crowded_out_gets_another_round_with_those_that_need_it(m
         "other",
     ]
     assert len(rows) == len(jobs)
-
-
-@pytest.mark.parametrize(
-    ("outcome", "has_run", "expected"),
-    [
-        (Outcome(FAILS, ""), True, True),
-        (Outcome(NOT_JUDGED, "", waits_for_data=True), False, True),
-        (Outcome(FAILS, ""), False, False),
-        (Outcome(WORKS, ""), True, False),
-        (Outcome(NOT_JUDGED, "", runs_long=True), True, False),
-    ],
-)
-@pytest.mark.parametrize("is_blamed", [True, False])
-def test_a_job_that_has_started_or_waits_is_tried_again_beside_all_others(outcome, has_run, expected, is_blamed):
-    def run(jobs):
-        return [replace(row_of(one, outcome), has_run=has_run) for one in jobs]
-
-    rows = rounds.run_chosen(run, BASE[:1], BASE, lambda row: is_blamed)
-    assert len(rows) == (len(BASE) if expected and is_blamed else 1)
 
 
 @pytest.mark.parametrize(

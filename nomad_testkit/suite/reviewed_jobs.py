@@ -1,0 +1,156 @@
+"""The project's jobs in the session of a review's branch: each with its version on the base."""
+
+import logging
+import shlex
+from collections.abc import Sequence
+from contextlib import chdir
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from nomad_testkit import Cluster, Settings
+from nomad_testkit.baseline.record import JOB_SPECS, SUITES, UNPROVIDED, Group, Record
+from nomad_testkit.baseline.record_files import read_record, write_record
+from nomad_testkit.baseline.sources.jobs import job_sections
+from nomad_testkit.baseline.views.jobs import FILE, is_edited, jobs_in
+from nomad_testkit.events import JobEvent, emit
+from nomad_testkit.jobs.lookups import data_named_by
+from nomad_testkit.plugin.baseline_hooks import baseline_of
+from nomad_testkit.plugin.night_request import BaseRequest, request_of
+from nomad_testkit.provision.terraform.jobs import planned_jobs
+from nomad_testkit.results.of_events import of_job
+from nomad_testkit.results.result import JOB, NOT_JUDGED, Result
+from nomad_testkit.results.verdict import remembered
+from nomad_testkit.scenarios.jobs.base_versions import BaseJobs, paired, with_base_versions
+from nomad_testkit.scenarios.jobs.misfits import declared_example
+from nomad_testkit.scenarios.jobs.rounds import Rounds
+from nomad_testkit.scenarios.jobs.rows import Row
+from nomad_testkit.scenarios.jobs.selection import checksums_of, concerned, left_out, with_needed
+from nomad_testkit.scenarios.jobs.sources import Change, JobFile, read_jobs, with_spec
+from nomad_testkit.scenarios.jobs.submission import Submission
+from nomad_testkit.scenarios.jobs.unprovided import described_datum
+from nomad_testkit.scenarios.jobs.updates import UpdateRow
+from nomad_testkit.scenarios.jobs.view import job_view
+from nomad_testkit.suite.own_jobs import job_of_resource, job_options, provide_for
+
+logger = logging.getLogger(__name__)
+
+
+def with_changes(
+    request: pytest.FixtureRequest, cluster: Cluster, settings: Settings, jobs: Sequence[JobFile]
+) -> list[JobFile]:
+    """In a review, mark the new and the edited jobs, and add the deleted ones."""
+    base = request_of(request.config).base
+    if base is None or not cluster.has("dedicated"):
+        return list(jobs)
+    of_base = BaseJobs.of(base.folder, base.paths, base.var_files)
+    files = with_base_versions([job for job in jobs if not job.is_resource], of_base, partial(with_spec, cluster))
+    resources = [job for job in jobs if job.is_resource]
+    return [*_with_earlier_resources(request, cluster, base, resources), *files]
+
+
+def _with_earlier_resources(
+    request: pytest.FixtureRequest, cluster: Cluster, base: BaseRequest, jobs: Sequence[JobFile]
+) -> list[JobFile]:
+    """Give Terraform's edited jobs their base's versions. That takes a plan, so the baseline says which they are."""
+    recorded = jobs_in(baseline_of(request.config) or Record({})) or {}
+    edited = []
+    for job in (job for job in jobs if job.spec):
+        [(section, facts)] = job_view(cluster, [job]).sections.items()
+        if section in recorded and is_edited(recorded[section], facts):
+            edited.append(job)
+    if not edited:
+        return list(jobs)
+    rendered = planned_jobs(cluster, list(map(Path, [*base.paths, *filter(None, [base.configuration])])))
+    addresses = {job.path for job in edited}
+    earlier = [job_of_resource(cluster, one) for one in rendered if one.address in addresses]
+    marked = {job.path: job for job in paired(edited, [replace(one, folder=Path(base.folder)) for one in earlier])[0]}
+    return [marked.get(job.path, job) for job in jobs]
+
+
+def other_environments(request: pytest.FixtureRequest, cluster: Cluster, settings: Settings) -> list[Row]:
+    """Update the jobs once more for each var file that the branch has edited, and that the settings do not name."""
+    __tracebackhide__ = True
+    base, rows = request_of(request.config).base, list[Row]()
+    for environment in base.environments if base and cluster.has("dedicated") else ():
+        assert base is not None
+        logger.info("jobs: testing the values of %s", environment.name)
+        jobs = read_jobs(cluster, settings.jobs, environment.var_files)
+        of_base = BaseJobs.of(base.folder, base.paths, environment.var_files_of_base)
+        jobs = with_base_versions(jobs, of_base, partial(with_spec, cluster))
+        every = [job.in_environment(environment.name) for job in jobs]
+        chosen = with_needed(concerned(every), every)
+        provide_for(request, cluster, chosen)
+        options = replace(job_options(request, settings, every), left_out=left_out(chosen, every))
+        found = Rounds(cluster, chosen, settings.job_settle_time, options).run()
+        rows += filter(_has_news, found)
+        if not settings.job_pre_script:  # which may have filled them
+            _empty_host_volumes(cluster)
+    return rows
+
+
+def failures_of_other_environments(
+    request: pytest.FixtureRequest, cluster: Cluster, settings: Settings
+) -> list[Result]:
+    """Report the rows of `other_environments`, and return their failures."""
+    __tracebackhide__ = True
+    events = [row.event(cluster, "") for row in other_environments(request, cluster, settings)]
+    for event in events:
+        emit(event)
+    return [result for event in events if event.failed for result in of_job(event)]
+
+
+def _has_news(row: Row) -> bool:
+    """Return whether a job has changed, or has worked until another one did."""
+    has_worked_on_base = isinstance(row, UpdateRow) and row.on_base is not None and row.on_base.after == "works"
+    return bool(row.submission.source and row.submission.source.change) or (has_worked_on_base and not row.has_worked)
+
+
+def _empty_host_volumes(cluster: Cluster) -> None:
+    """Remove what one environment has written to the declared volumes, since the next one has its own data."""
+    example = declared_example(cluster)
+    clients = example.declared.clients.values() if example and example.declared else ()
+    declared = {name for client in clients for name in client.host_volumes}
+    for host in cluster.nomad_clients if declared else ():
+        volumes = host.nomad.agent()["config"]["Client"].get("HostVolumes") or ()
+        if paths := [volume["Path"] for volume in volumes if volume["Name"] in declared]:
+            host.run(shlex.join(["find", *paths, "-mindepth", "1", "-delete"]), sudo=True)
+
+
+def record_of_base(cluster: Cluster, base: BaseRequest, jobs: Sequence[JobFile], branch: Record) -> Record:
+    """Record the base's job files, given those `with_changes` and the branch's record, which has the unchanged ones."""
+    view = branch.views[JOB_SPECS][JOB_SPECS]
+    changed = {job.path for job in jobs if job.change in (Change.NEW, Change.EDITED)}
+    own = [job.earlier or job for job in jobs if job.earlier or job.change == Change.DELETED]
+    with chdir(base.folder):
+        sections = job_view(cluster, own).sections
+    same = {section: facts for section, facts in view.sections.items() if facts[FILE] not in changed}
+    definitions = {path: checksum for path, checksum in view.definitions.items() if path not in changed}
+    group = Group({**same, **sections}, definitions={**definitions, **checksums_of(own)})
+    return replace(branch, views={JOB_SPECS: {JOB_SPECS: group}})
+
+
+def data_of_base(jobs: Sequence[JobFile]) -> set[str]:
+    """Describe the keys, variables and secrets that any job of the base reads."""
+    specs = [old.spec for job in jobs if job.change != Change.NEW and (old := job.earlier or job).spec]
+    return {described_datum(datum, spec) for spec in specs if spec for datum in data_named_by(spec)}
+
+
+def add_results_of_base(cluster: Cluster, file: Path, jobs: Sequence[JobFile], rows: Sequence[Row]) -> None:
+    """Add what the base's versions have shown to their record, so that the verdict can compare the two sides."""
+    events: list[JobEvent] = []
+    for row in rows:
+        source = row.submission.source
+        if isinstance(row, UpdateRow) and row.on_base:
+            events.append(row.on_base)
+        elif source and not source.change:
+            events.append(row.event(cluster, ""))
+    sections = job_sections(events)
+    sections[UNPROVIDED] |= dict.fromkeys(data_of_base(jobs), True)
+    results = remembered([result for event in events for result in of_job(event)])
+    # The verdict asks whether each is really deleted, and not only missing from the settings.
+    gone = [Submission(cluster, job).name for job in jobs if job.change == Change.DELETED and job.spec]
+    results += [Result(JOB, name, NOT_JUDGED) for name in gone]
+    write_record(replace(read_record(file), groups={SUITES: Group(sections)}, results=results), file)
