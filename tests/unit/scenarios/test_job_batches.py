@@ -96,7 +96,7 @@ def judged(monkeypatch, machine, jobs, outcome_of):
 
         return SimpleNamespace(running=running)
 
-    monkeypatch.setattr(rounds, "ProvedJobs", proved)
+    monkeypatch.setattr(rounds, "UpdatedJobs", proved)
     rows: list[Any] = rounds.Rounds(machine.cluster, jobs, 0, JobOptions()).run()
     assert len(rows) == len(jobs)
     return {row.submission.source.path: row.before for row in rows}
