@@ -12,16 +12,17 @@ import click
 from nomad_testkit.cli.group import answer, json_option, main, say
 from nomad_testkit.cli.up import complete_examples
 from nomad_testkit.errors import TestkitError
-from nomad_testkit.onboarding.own_requirement import own_requirement
 from nomad_testkit.settings.ini_files import OWN_INI, IniFiles, pytest_file, read_keys
 from nomad_testkit.words import counted
 lazy from nomad_testkit.onboarding.answers import with_answers
 lazy from nomad_testkit.onboarding.ci.layout import Layout
 lazy from nomad_testkit.onboarding.ci.obstacles import check_workflows
-lazy from nomad_testkit.onboarding.job_cluster import names_declared_cluster, settings_for_jobs
+lazy from nomad_testkit.onboarding.job_cluster import FOLDER, declare_anew, names_declared_cluster, settings_for_jobs
+lazy from nomad_testkit.onboarding.new_files import NewFiles, new_files
 lazy from nomad_testkit.onboarding.obstacles import night
 lazy from nomad_testkit.onboarding.obstacles.review import Obstacle, Review, safe
 lazy from nomad_testkit.onboarding.obstacles.workspaces import KEY, Workspaces
+lazy from nomad_testkit.onboarding.own_requirement import own_requirement
 lazy from nomad_testkit.onboarding.repository.builds import ami_architecture
 lazy from nomad_testkit.onboarding.repository.settings import RepositorySettings
 lazy from nomad_testkit.onboarding.scaffolding import adopt, new_ini, scaffold
@@ -63,43 +64,29 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
 
     If FOLDER has job files and no hosts on AWS, it writes the same settings and workflows, and declares the clients
     that the jobs ask for in my-cluster/example.toml. It downloads Nomad to parse them, unless this machine has it.
+    To have them declared anew, delete that directory.
 
     Otherwise it copies a bundled example to my-cluster, and writes a test, a workflow, and a conftest.py that deploys
     one server and two clients.
 
-    In each case the job files in FOLDER become the setting nomad_jobs. The workflows go to the top of the git
-    repository, and fit its submodules, its files in Git LFS and its GitLab pipeline.
+    In each case the job files in FOLDER become the setting nomad_jobs, and the var files of one environment
+    nomad_job_var_file. The workflows go to the top of the git repository, and fit its submodules, its files in Git LFS
+    and its GitLab pipeline.
 
-    If FOLDER has no requirements.txt, it gets one with the source that nomad-testkit was installed from.
+    If FOLDER has no requirements.txt, it gets one. That names the URL that nomad-testkit was installed from, or, if CI
+    may be unable to reach it, a wheel of this copy in FOLDER.
+
+    An interrupted `init` removes its files; after SIGKILL the next one does, and starts again.
     """
-    source, root = click.get_current_context().get_parameter_source, folder.resolve()
-    chosen = source("example") != click.core.ParameterSource.DEFAULT
-    found = None if chosen else RepositorySettings.find(root)
-    configured = None if chosen else _configured(folder, () if found else _INFRASTRUCTURE_KEYS)
-    if configured:
-        found = RepositorySettings.existing(root, configured)
-        _find_architecture(found)
-    elif not chosen and (of_jobs := settings_for_jobs(root, say)):
-        found = of_jobs
-    elif found:
-        if found.example:
-            _choose_workspace(found, root / found.example)
-        choose_sources(found)
-        _find_architecture(found)
-        choose_values(found)  # last: the settings cannot be read until the files that it names are written
-    review = None
-    if found:
-        ini = None if configured else new_ini(folder)
-        keeps_its_ci = configured and source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder)
-        written, command = adopt(folder, found, None if keeps_its_ci else ci, configured)
-        review = _review_of_night(found, ini, written)
-    else:
-        (found := RepositorySettings(root)).add_jobs()
-        written, command = scaffold(folder, example, ci, found), "pytest"
-    names = sorted(os.path.relpath(path.resolve(), root) for path in written)
+    with new_files(folder) as new:
+        found, review, command = _set_up(new, example, ci)
+    root = folder.resolve()
+    names = [os.path.relpath(path, root) for path in new.paths]
+    if review is None:  # a copy of an example is listed as a whole
+        names = [FOLDER if name.startswith(f"{FOLDER}/") else name for name in names]
+    names = sorted(set(names))
     text = [f"created in {root}:", *(f"  {name}" for name in names)] if names else ["nothing was written"]
-    requirement = own_requirement()
-    facts: dict[str, object] = {"folder": str(root), "files": names, "requirement": requirement.line}
+    facts: dict[str, object] = {"folder": str(root), "files": names, "requirement": own_requirement().line}
     review = _with_workflows(found, ci, review)
     if found.lines or found.notes:
         facts |= {"example": found.example, "template": found.template, "jobs": found.jobs, "notes": found.notes}
@@ -109,10 +96,6 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
             text.append(f"template: {found.template}")
         if found.jobs:
             text.append(f"jobs: {', '.join(found.jobs)}")
-    if names and "requirements.txt" not in names:
-        text += [f"requirements.txt is unchanged; it needs this line, not the bare name: {requirement.line}"]
-    if names and requirement.warning:
-        click.echo(f"warning: requirements.txt: {requirement.warning}", err=True)
     if review:
         facts["obstacles"] = [one.describe() for one in review.obstacles]
         facts |= {"validated": review.validated, "not_validated": review.unvalidated}
@@ -123,6 +106,34 @@ def init(folder: Path, example: str, ci: str, as_json: bool) -> None:
     command = f"cd {shlex.quote(str(folder))} && {command}" if folder != Path() else command
     text += [f"next: remove the obstacles above, and check again with: {command}" if is_blocked else f"next: {command}"]
     answer(facts, "\n".join(text), as_json=as_json)
+
+
+def _set_up(new: NewFiles, example: str, ci: str) -> tuple[RepositorySettings, Review | None, str]:
+    """Write the files. Return what was found, the check of the night if there is one, and the command to run next."""
+    source, folder, root = click.get_current_context().get_parameter_source, new.folder, new.folder.resolve()
+    chosen = source("example") != click.core.ParameterSource.DEFAULT
+    found = None if chosen else RepositorySettings.find(root)
+    configured = None if chosen else _configured(folder, () if found else _INFRASTRUCTURE_KEYS)
+    if configured:
+        found = RepositorySettings.existing(root, configured)
+        declare_anew(found, configured, say)
+        _find_architecture(found)
+    elif not chosen and (of_jobs := settings_for_jobs(root, say)):
+        found = of_jobs
+    elif found:
+        if found.example:
+            _choose_workspace(found, root / found.example)
+        choose_sources(found)
+        _find_architecture(found)
+        choose_values(found)  # last: the settings cannot be read until the files that it names are written
+    else:
+        (found := RepositorySettings(root)).add_jobs()
+        scaffold(new, example, ci, found)
+        return found, None, "pytest"
+    ini = None if configured else new_ini(folder)
+    keeps_its_ci = configured and source("ci") == click.core.ParameterSource.DEFAULT and is_set_up(folder)
+    command = adopt(new, found, None if keeps_its_ci else ci, configured)
+    return found, _review_of_night(found, ini, new), command
 
 
 def _choose_workspace(found: RepositorySettings, folder: Path) -> None:
@@ -140,10 +151,10 @@ def _find_architecture(found: RepositorySettings) -> None:
         found.architecture = ami_architecture(found.root, ini, ini.settings({}, os.environ))
 
 
-def _review_of_night(found: RepositorySettings, new_ini: Path | None, written: list[Path]) -> Review:
+def _review_of_night(found: RepositorySettings, new_ini: Path | None, new: NewFiles) -> Review:
     """Check the night as it is on disk now. Settings that were just written get the answers that are known."""
     check = partial(night.review_night, found.root, say)
-    return with_answers(found, new_ini, written, check) if new_ini else check()
+    return with_answers(found, new_ini, new, check) if new_ini else check()
 
 
 def _with_workflows(found: RepositorySettings, ci: str, of_night: Review | None) -> Review | None:
@@ -177,6 +188,8 @@ def _shown(review: Review) -> list[str]:
         return [*lines, "the other checks passed, but the night may still stop at what was not validated or checked"]
     if not obstacles and review.has_placeholders:
         return [*lines, "the checks passed, but placeholders are left, which the notes list"]
+    if not obstacles and skipping:
+        return [*lines, "nothing else stops the night"]
     if not obstacles:
         return [*lines, "found no obstacle to the night"]
     lines += [""] if not lines or lines[-1] else []

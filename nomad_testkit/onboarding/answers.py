@@ -4,8 +4,7 @@ import shlex
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from nomad_testkit.errors import TestkitError, os_errors_as
-from nomad_testkit.files.ownership import inherit_owner, user_folder
+from nomad_testkit.onboarding.new_files import NewFiles
 from nomad_testkit.onboarding.obstacles.review import Answer, Review
 from nomad_testkit.onboarding.repository.files import ini_path
 from nomad_testkit.onboarding.repository.settings import RepositorySettings
@@ -13,18 +12,17 @@ from nomad_testkit.onboarding.repository.settings import RepositorySettings
 _MOST_ROUNDS = 8
 
 
-def with_answers(found: RepositorySettings, ini: Path, written: list[Path], check: Callable[[], Review]) -> Review:
-    """Check until no new answer appears, and return the last check. Add new files to `written`. Raise TestkitError."""
+def with_answers(found: RepositorySettings, ini: Path, files: NewFiles, check: Callable[[], Review]) -> Review:
+    """Check until no new answer appears, and return the last check. Raise TestkitError."""
     given: list[Answer] = []
     review = check()
     for _ in range(_MOST_ROUNDS):
         answers = [remedy.answer for one in review.obstacles for remedy in one.remedies if remedy.answer]
-        if not (new := [one for one in answers if one not in given and _may_write(one, written)]):
+        if not (new := [one for one in answers if one not in given and _may_write(one, files.paths)]):
             break
-        with os_errors_as(TestkitError, f"{ini} cannot be completed"):
-            for answer in new:
-                _apply(answer, found, written)
-            ini.write_text(found.text())
+        for answer in new:
+            _apply(answer, found, files)
+        files.write(ini, found.text())
         given += new
         review = check()
     return review
@@ -35,13 +33,10 @@ def _may_write(answer: Answer, written: Sequence[Path]) -> bool:
     return answer.file is None or answer.file in written or not (answer.file.exists() or answer.file.parent.exists())
 
 
-def _apply(answer: Answer, found: RepositorySettings, written: list[Path]) -> None:
+def _apply(answer: Answer, found: RepositorySettings, files: NewFiles) -> None:
     if answer.file:
-        user_folder(answer.file.parent)
-        with answer.file.open("a") as file:
-            file.write(f"{answer.text}\n" if answer.file not in written else f"\n{answer.text}\n")
-        inherit_owner(answer.file)
-        written += [] if answer.file in written else [answer.file]
+        earlier = f"{answer.file.read_text()}\n" if answer.file in files.paths else ""
+        files.write(answer.file, f"{earlier}{answer.text}\n")
         found.notes.append(f"wrote {ini_path(answer.file, found.root)}, since {answer.reason}")
     for value in answer.values:
         if answer.line:

@@ -1,12 +1,15 @@
 """Write the files that `init` adds to a repository: settings, a workflow, or an example with a test."""
 
 import os
-import shutil
+from collections.abc import Iterable
 from pathlib import Path
 
-from nomad_testkit.errors import TestkitError, UsageError, near_miss
-from nomad_testkit.files.ownership import inherit_owner, user_folder
-from nomad_testkit.onboarding.own_requirement import own_requirement
+from nomad_testkit.errors import UsageError, near_miss
+from nomad_testkit.onboarding.ci.layout import Layout
+from nomad_testkit.onboarding.ci.requirements import installing_workflows, why_not_installable
+from nomad_testkit.onboarding.job_cluster import FOLDER
+from nomad_testkit.onboarding.new_files import NewFiles
+from nomad_testkit.onboarding.own_requirement import FILE, own_requirement
 from nomad_testkit.onboarding.repository.settings import RepositorySettings
 from nomad_testkit.onboarding.workflows import NIGHTLY, missing_workflows, own_tests_workflow
 from nomad_testkit.settings.ini_files import OWN_INI, pytest_file, read_keys
@@ -22,20 +25,24 @@ def new_ini(folder: Path) -> Path:
     return folder / (OWN_INI if pytest_file(folder) else "pytest.ini")
 
 
-def adopt(
-    folder: Path, found: RepositorySettings, ci: str | None, configured: Path | None = None
-) -> tuple[list[Path], str]:
-    """Write the settings and the workflows of a repository; list them, and return the command of its nights.
+def adopt(new: NewFiles, found: RepositorySettings, ci: str | None, configured: Path | None = None) -> str:
+    """Write the settings and the workflows of a repository, and return the command of its nights.
 
     If it is `configured` already, only missing workflows are written; without a `ci`, only missing reviews.
     """
+    folder = new.folder
     ini = configured or new_ini(folder)
-    files = {} if configured else {ini: found.text()}
-    files |= {folder / path.relative_to(found.root): text for path, text in found.files.items()}
+    files = {folder / path.relative_to(found.root): text for path, text in found.files.items()}
+    if not configured:
+        files[ini] = found.text()
     options = f" -- -c {OWN_INI}" if ini.name == OWN_INI else ""
     if ci != "none":
         files |= missing_workflows(folder, found, ci, options, is_configured=configured is not None)
-    return _write(folder, files) if files else [], NIGHTLY + options
+    _refuse_existing(files)
+    for path, text in files.items():
+        new.write(path, text)
+    _add_requirement(new, found, is_first=not configured)
+    return NIGHTLY + options
 
 
 def _job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
@@ -50,11 +57,9 @@ def _job_settings(folder: Path, found: RepositorySettings) -> dict[Path, str]:
     return {folder / OWN_INI: found.text()}
 
 
-def scaffold(folder: Path, example: str, ci: str, found: RepositorySettings | None = None) -> list[Path]:
-    """Write all files, with settings for the jobs that were `found`, or none, and list them.
-
-    Raises UsageError if one exists.
-    """
+def scaffold(new: NewFiles, example: str, ci: str, found: RepositorySettings | None = None) -> None:
+    """Write an example and its tests, with settings for the jobs that were `found`. Raises UsageError if one exists."""
+    folder = new.folder
     bundled = {path.parent.name: path.parent for path in examples_dir().glob("*/example.toml")}
     if example not in bundled:
         raise UsageError(f"--example: there is no bundled example {example!r}; {near_miss(example, bundled)}")
@@ -67,35 +72,29 @@ def scaffold(folder: Path, example: str, ci: str, found: RepositorySettings | No
     found = found or RepositorySettings(folder)
     if ci != "none":
         files |= own_tests_workflow(folder, found, ci)
-    return _write(folder, files | _job_settings(folder, found), bundled[example])
+    files |= _job_settings(folder, found)
+    _refuse_existing([*files, folder / FOLDER])
+    for file in filter(Path.is_file, sorted(bundled[example].rglob("*"))):
+        mode = 0o777 if os.access(file, os.X_OK) else 0o666
+        new.write(folder / FOLDER / file.relative_to(bundled[example]), file.read_bytes(), mode)
+    for path, text in files.items():
+        new.write(path, text)
+    _add_requirement(new, found, is_first=True)
 
 
-def _write(folder: Path, files: dict[Path, str], example: Path | None = None) -> list[Path]:
-    """Write some files, a missing requirements.txt and a copy of an example: all of them or none."""
-    cluster = folder / "my-cluster"
-    if taken := [path for path in (*files, *([cluster] if example else [])) if os.path.lexists(path)]:
+def _refuse_existing(paths: Iterable[Path]) -> None:
+    if taken := list(filter(os.path.lexists, paths)):
         raise UsageError(f"found {', '.join(map(str, taken))}, expected a folder without these; nothing was written")
-    written: list[Path] = []
-    places = {place.absolute() for path in (cluster, *files) for place in path.parents}
-    made = sorted((place for place in places if not place.exists()), reverse=True)
-    try:
-        user_folder(folder)
-        if example:
-            written.append(cluster)
-            shutil.copytree(example, cluster)
-            inherit_owner(cluster, *sorted(cluster.rglob("*")))
-        if not os.path.lexists(folder / "requirements.txt"):
-            files[folder / "requirements.txt"] = own_requirement().text()
-        for path, text in files.items():
-            user_folder(path.parent)
-            written.append(path)
-            path.write_text(text)
-            inherit_owner(path)
-    except OSError as error:
-        for path in written:
-            shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
-        for parent in made:
-            if parent.is_dir() and not any(parent.iterdir()):
-                parent.rmdir()
-        raise TestkitError(f"{folder} cannot be written: {error}; the files written so far were removed") from error
-    return sorted(written)
+
+
+def _add_requirement(new: NewFiles, found: RepositorySettings, *, is_first: bool) -> None:
+    """Write a missing requirements.txt, and the wheel that it names, or that the remedy for an existing one names."""
+    layout, is_missing = Layout.of(new.folder), not os.path.lexists(new.folder / FILE)
+    if not (is_first and is_missing) and not (installing_workflows(layout) and why_not_installable(layout)):
+        return
+    requirement = own_requirement()
+    if requirement.wheel and not os.path.lexists(new.folder / requirement.line):
+        new.write(new.folder / requirement.line, requirement.wheel)
+        found.notes.append(f"{requirement.line} is this copy of nomad-testkit, for CI to install; commit it")
+    if is_missing:
+        new.write(new.folder / FILE, requirement.text())

@@ -1,12 +1,16 @@
 """The command line, called in this process."""
 
 import json
+from importlib.metadata import version
 from typing import Any
 
 from click.testing import CliRunner, Result
 
 from nomad_testkit.cli import main
 from nomad_testkit.cli.group import INTERRUPTED
+
+WHEEL = f".nomad-testkit/nomad_testkit-{version('nomad-testkit')}-py3-none-any.whl"
+"""The copy that `init` writes for CI."""
 
 
 def call(*arguments: str, interrupted: bool = False) -> Result:

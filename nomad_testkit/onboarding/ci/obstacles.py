@@ -9,6 +9,7 @@ from nomad_testkit.onboarding.ci.fitting import scalar
 from nomad_testkit.onboarding.ci.gitlab_pipeline import LAST_STAGE, MAIN, Pipeline
 from nomad_testkit.onboarding.ci.gitlab_rules import starts, variables_of
 from nomad_testkit.onboarding.ci.layout import Layout, Submodule
+from nomad_testkit.onboarding.ci.requirements import check_requirements
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review
 
 _OURS = r"nomad-testkit (nightly|review)|nomad_testkit\.(setup|suite)"
@@ -18,6 +19,8 @@ _HOSTED_RUNNER = re.compile(r"saas-linux-small-\w+")
 
 def check_workflows(review: Review, layout: Layout) -> None:
     """Add the obstacles and notes of each CI system that runs the project."""
+    with review.checking("ci", "requirements.txt"):
+        check_requirements(review, layout)
     for ci in ("github", "gitlab"):
         with review.checking("ci", "the workflows"):
             existing = Existing(layout, ci)

@@ -8,22 +8,24 @@ from pathlib import Path
 from nomad_testkit.errors import UsageError
 from nomad_testkit.hcl.syntax import source_of
 from nomad_testkit.hcl.variables import Declaration
-from nomad_testkit.jobs.files import read_source, shared_variables, unset_variables
+from nomad_testkit.jobs.files import check_var_files, read_source, shared_variables, unset_variables
 from nomad_testkit.jobs.lookups import Datum, data_read_by, templates_of
 from nomad_testkit.jobs.search import files_among, is_job_file, job_files
 from nomad_testkit.jobs.specifications import specifications
 from nomad_testkit.jobs.templates import template_kind
+from nomad_testkit.onboarding.ci.layout import Layout
+from nomad_testkit.onboarding.job_cluster import is_declared
 from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
 from nomad_testkit.onboarding.repository.commands import script_text, without_comments
 from nomad_testkit.onboarding.repository.host_files import files_of_configuration, files_of_templates
+from nomad_testkit.onboarding.repository.job_var_files import JOB_VAR_FILE
 from nomad_testkit.onboarding.repository.jobs import FoundJobs
-from nomad_testkit.onboarding.repository.var_files import assigned_in, is_ignored
+from nomad_testkit.onboarding.repository.var_files import is_ignored
 from nomad_testkit.onboarding.values.shapes import Shape
 from nomad_testkit.redaction import is_secret_name
 from nomad_testkit.settings import Settings
 from nomad_testkit.words import counted
 
-_VAR_FILE = "nomad_job_var_file"
 _NOMADS_ACLS = re.compile(
     r"""\bacl\\?"?\s*[=:]?\s*\{(?P<body>[^{}]*?\benabled\\?"?\s*[=:]\s*\\?"?true[^{}]*)|(?<!\S)--?(acl-enabled|enable-acls?)\b"""
 )
@@ -34,10 +36,13 @@ _BOOTSTRAPS = re.compile(r"(?<!consul )\bacl[ \"',]+bootstrap|4646/v1/acl/bootst
 def check_jobs(review: Review, settings: Settings) -> None:
     """Check the job files of the settings, as the suites read them."""
     paths = job_files(settings.jobs)
+    _check_var_files(review, settings, paths)
     unset: dict[Path, list[Declaration]] = {}
     read: dict[Datum, list[Path]] = {}
+    if not (settings.example and is_declared(Path(settings.example))):  # its own check lets Nomad read each file
+        _check_readable(review, paths)
     for path in paths:
-        with suppress(UsageError):  # its row in the night says why it cannot be read
+        with suppress(UsageError):  # it is listed already
             source = read_source(path)
             if template_kind(source.text, path):
                 continue
@@ -82,6 +87,33 @@ def check_acls(review: Review, settings: Settings) -> None:
     )
 
 
+def _check_readable(review: Review, jobs: list[Path]) -> None:
+    for path in jobs:
+        try:
+            source = read_source(path)
+            if not template_kind(source.text, path):
+                source.json()
+        except UsageError as error:
+            review.add("job-invalid", str(error).replace(str(path), review.path(path)))
+
+
+def _check_var_files(review: Review, settings: Settings, jobs: list[Path]) -> None:
+    """CI has neither this shell's environment nor the files that git ignores."""
+    try:
+        check_var_files(settings.job_var_file, jobs)
+    except UsageError as error:
+        review.add("var-file", str(error))
+    written = [file.resolve() for file in review.ini.paths(JOB_VAR_FILE)]
+    top = Layout.of(review.root).top
+    for file in map(Path.resolve, settings.job_var_file):
+        if not file.is_relative_to(top) or is_ignored(file):
+            what = f"CI does not have the var file {review.path(file)}, which is outside the repository or ignored"
+            review.add("var-file", what, Remedy(f"commit a file with values for tests, and name it in {JOB_VAR_FILE}"))
+        elif file not in written:
+            what = f"only this shell's environment names the var file {review.path(file)}, so CI does not use it"
+            review.add("var-file", what, review.setting(JOB_VAR_FILE, review.path(file)))
+
+
 def _add_variables(review: Review, unset: dict[Path, list[Declaration]]) -> None:
     variables = {one.name: one for declared in unset.values() for one in declared}
     secret = [name for name in variables if is_secret_name(name) and re.fullmatch(r"\w+", name, re.ASCII)]
@@ -91,15 +123,17 @@ def _add_variables(review: Review, unset: dict[Path, list[Declaration]]) -> None
         lines = [f"{one.name} = {source_of(_placeholder(one))}" for one in plain]
         action = f"{'add to' if review.will_exist(file) else 'create'} {review.path(file)}, and check the values"
         remedies.append(Remedy(action, lines))
-        if file.resolve() not in map(Path.resolve, review.var_files(_VAR_FILE)):
-            remedies.append(review.setting(_VAR_FILE, review.path(file), action="and {}"))
+        if file.resolve() not in map(Path.resolve, review.var_files(JOB_VAR_FILE)):
+            remedies.append(review.setting(JOB_VAR_FILE, review.path(file), action="and {}"))
     if secret:
         exports = [f"export NOMAD_VAR_{name}={TO_FILL_IN}" for name in secret]
         remedies.append(Remedy("set the secret ones in the environment, here and in CI, to values for tests", exports))
-    for file in FoundJobs.find(review.root).var_files:
-        if assigned_in(file, variables) == variables.keys() and not is_ignored(file):
+    found = FoundJobs.find(review.root).var_files
+    missing = {(job, variable.name) for job, declared in unset.items() for variable in declared}
+    for file, assigned in found.sets.items():
+        if missing <= assigned and file not in found.unusable:
             action = "or use the file that has them all, unless it is for production; {}"
-            remedies.append(review.setting(_VAR_FILE, review.path(file), action=action))
+            remedies.append(review.setting(JOB_VAR_FILE, review.path(file), action=action))
             break
     listed = "".join(f"\n- {review.path(job)}: {', '.join(one.name for one in unset[job])}" for job in unset)
     what = f"a night skips {counted(len(unset), 'job')} with variables that have no value:{listed}"

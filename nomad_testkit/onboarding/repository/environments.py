@@ -24,10 +24,16 @@ def environment_of(names: Iterable[str]) -> Environment:
     >>> [environment_of(path.split("/")).name for path in ("live/staging", "eu-prod1", "non-prod", "products")]
     ['SMALL', 'PRODUCTION', 'SMALL', 'UNKNOWN']
     """
+    name = environment_name(names)
+    if not name:
+        return Environment.UNKNOWN
+    return Environment.PRODUCTION if name in _PRODUCTION else Environment.SMALL
+
+
+def environment_name(names: Iterable[str]) -> str:
+    """Return the word by which the parts of a path tell an environment; nothing if there is none."""
     for name in reversed(list(names)):
-        words = set(re.findall(r"[a-z]+", re.sub(r"(non|pre)[-_](?=prod)", r"\1", name.lower())))
-        if words & _PRODUCTION:
-            return Environment.PRODUCTION
-        if words & _SMALL:
-            return Environment.SMALL
-    return Environment.UNKNOWN
+        words: set[str] = set(re.findall(r"[a-z]+", re.sub(r"(non|pre)[-_](?=prod)", r"\1", name.lower())))
+        if telling := words & _PRODUCTION or words & _SMALL:
+            return min(telling)
+    return ""

@@ -12,11 +12,11 @@ LARGEST = 1_000_000
 _DEEPEST = 6
 
 
-def folders(root: Path) -> Iterator[Path]:
+def folders(root: Path, deepest: float = _DEEPEST) -> Iterator[Path]:
     """Yield the repository's own folders, without hidden ones, links and installed packages."""
     for folder, below, files in walk(root):
         is_environment = "pyvenv.cfg" in files and folder != root
-        if is_environment or len(folder.relative_to(root).parts) >= _DEEPEST:
+        if is_environment or len(folder.relative_to(root).parts) >= deepest:
             below.clear()
         if not is_environment:
             yield folder

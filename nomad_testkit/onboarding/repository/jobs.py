@@ -1,7 +1,7 @@
 """Find a repository's job files."""
 
+import math
 import os
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,13 +12,10 @@ from nomad_testkit.jobs.search import has_job_resources, is_job_file
 from nomad_testkit.jobs.templates import TERRAFORM, rendered_files, template_kind
 from nomad_testkit.onboarding.repository.clusters import is_without_hosts
 from nomad_testkit.onboarding.repository.files import folders, text_of
+from nomad_testkit.onboarding.repository.job_var_files import JobVarFiles
 from nomad_testkit.onboarding.repository.stacks import root_modules
-from nomad_testkit.onboarding.repository.var_files import assigned_in
 from nomad_testkit.provision.terraform.config.job_resources import job_resources
 from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
-
-_JOB_VARIABLES = re.compile(r"(^|[._-])(vars?|variables)(\.hcl|\.json)?$")
-_DECLARED = re.compile(r'(?:\bvariable\s+"|\bvar\.)([\w-]+)')
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +24,7 @@ class FoundJobs:
 
     paths: list[Path]
     """Directories that have only plain jobs, and else the files themselves; then configurations that have only jobs."""
-    var_files: list[Path]
+    var_files: JobVarFiles
     templates: dict[Path, str]
     """Those that another program has to render first, each with its language."""
     in_cluster: list[str]
@@ -37,7 +34,7 @@ class FoundJobs:
     def find(cls, root: Path, cluster: Path | None = None) -> FoundJobs:
         """Search a repository, whose cluster is the example in a directory; what cannot be read is left out."""
         files: list[Path] = []
-        for folder in folders(root):
+        for folder in folders(root, math.inf):
             with suppress(OSError):
                 files += [path for path in sorted(folder.iterdir()) if path.is_file() and path.name[0] != "."]
         files = [path for path in files if os.access(path, os.R_OK) and str(path.relative_to(root)).isprintable()]
@@ -56,11 +53,9 @@ class FoundJobs:
         own = roots.pop(cluster.resolve(), None) if cluster else None
         only_jobs = [folder for folder, module in roots.items() if is_without_hosts(module, root)]
         places = list(dict.fromkeys([*map(place, jobs), *only_jobs]))
-        beside = [path for path in files if path not in every and path.parent in {job.parent for job in jobs}]
-        declared = {name for job in jobs for name in _DECLARED.findall(text_of(job))}
         return cls(
             [path for path in places if not any(folder in places for folder in path.parents)],
-            [path for path in beside if _JOB_VARIABLES.search(path.name) and assigned_in(path, declared)],
+            JobVarFiles.find(root, jobs, [path for path in files if path not in every]),
             templates,
             job_resources(own) if own else [],
         )

@@ -3,6 +3,7 @@
 import os
 import shlex
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import takewhile
 from pathlib import Path
@@ -10,13 +11,16 @@ from pathlib import Path
 import iniconfig
 
 from nomad_testkit.amis.recipe import BUILDS
+from nomad_testkit.errors import SettingsError
 from nomad_testkit.files.git import repository_of
 from nomad_testkit.jobs.templates import TERRAFORM
 from nomad_testkit.onboarding.ci.project_files import ProjectFiles
+from nomad_testkit.onboarding.obstacles.review import safe
 from nomad_testkit.onboarding.repository import var_files
 from nomad_testkit.onboarding.repository.clusters import environment_of_cluster, find_clusters
 from nomad_testkit.onboarding.repository.environments import Environment
 from nomad_testkit.onboarding.repository.files import folders, ini_path
+from nomad_testkit.onboarding.repository.job_var_files import JOB_VAR_FILE, JobVarFiles
 from nomad_testkit.onboarding.repository.jobs import FoundJobs
 from nomad_testkit.onboarding.repository.roles import RoleBuild, find_roles
 from nomad_testkit.onboarding.repository.roots import FoundRoot, more_examples
@@ -121,13 +125,13 @@ class RepositorySettings:
         numbers = range(self.lines.index(f"{key} =") + 1, len(self.lines))
         self.lines[next(one for one in numbers if shlex.split(self.lines[one])[0] == name)] += f" {word}"
 
-    def add_jobs(self) -> None:
-        """Add the repository's job files. Their var files may be for production, so none is chosen."""
+    def add_jobs(self, *, any_environment: bool = False) -> None:
+        """Add the repository's job files and their var files; production's only with `any_environment`."""
         found = FoundJobs.find(self.root, self.root / self.example if self.example else None)
         self.jobs = [self._path(path) for path in found.paths]
         if self.jobs:
             self._add_list("The jobs that the suites run.", "nomad_jobs", self.jobs)
-            self._suggest("nomad_job_var_file", found.var_files)
+            self._add_job_var_files(found.var_files, any_environment=any_environment)
             self.notes.append("the suites run every job of nomad_jobs; remove those that a test must not run")
         if found.in_cluster:
             names = short_list(found.in_cluster, _OTHERS)
@@ -136,6 +140,21 @@ class RepositorySettings:
             names = short_list([self._path(path) for path, one in found.templates.items() if one == kind], _OTHERS)
             unless = ", as by a nomad_job" if kind == TERRAFORM else ""
             self.notes.append(f"passed over templates of {kind}, which have to be rendered first{unless}: {names}")
+
+    def _add_job_var_files(self, found: JobVarFiles, *, any_environment: bool) -> None:
+        given: Sequence[Path] = ()
+        with suppress(SettingsError):  # it is listed as an obstacle
+            given = IniFiles({}).settings({}, os.environ).job_var_file
+        top = repository_of(self.root) or self.root
+        chosen = [file.resolve() for file in given if file.resolve().is_relative_to(top)]
+        why = "as the environment variable says" if given else "chosen by the keys"
+        if not given:
+            chosen = found.choose(any_environment=any_environment)
+            self.notes += [f"{self._path(file)} is not used: {safe(reason)}" for file, reason in found.unusable.items()]
+        if paths := list(map(self._path, chosen)):
+            self.lines += [f"{JOB_VAR_FILE} = {paths[0]}", *(f"    {path}" for path in paths[1:])]
+            self.notes.append(f"{JOB_VAR_FILE} is {short_list(paths, _OTHERS)}, {why}; the jobs run with these values")
+        self._suggest(JOB_VAR_FILE, [file for file in found.sets if file not in chosen and file not in found.unusable])
 
     def _add_cluster(self, clusters: Sequence[Path]) -> None:
         folder = clusters[0]

@@ -23,7 +23,7 @@ _BESIDE = ("env", "envs", "environments", "vars", "tfvars", "config")
 """The directories next to a configuration in which teams keep its variables."""
 _NO_VALUES = re.compile(r".*\.(tf|tofu)(\.json)?|.*\.(md|sh|py|ya?ml|tfstate|backup|bak|orig)|.*backend.*|\..*")
 _EXAMPLE = {"example", "examples", "sample", "template", "tmpl", "tpl", "dist", "skel"}
-_COMMON = {"common", "shared", "global", "globals", "default", "defaults", "base"}
+COMMON = {"common", "shared", "global", "globals", "default", "defaults", "base"}
 _KEY = re.compile(r"""(?m)(?:^|[{,])[ \t]*"?([\w-]+)"?[ \t]*[=:]""")
 
 
@@ -59,7 +59,7 @@ def choose_var_files(files: Sequence[Path], folder: Path, declared: Collection[s
     keys = {file: assigned_in(file, declared) for file in files if not is_ignored(file)}
     usable = [file for file in keys if keys[file]]
     unnamed = [file for file in usable if environment_of_file(file, folder) == Environment.UNKNOWN]
-    common = [file for file in unnamed if words_of(file.name) & _COMMON]
+    common = [file for file in unnamed if words_of(file.name) & COMMON]
     others = [file for file in usable if file not in common]
     alone = [one for one in unnamed if not any(keys[one] & keys[other] for other in others if other != one)]
     small = [file for file in usable if environment_of_file(file, folder) == Environment.SMALL]
@@ -68,7 +68,7 @@ def choose_var_files(files: Sequence[Path], folder: Path, declared: Collection[s
 
 def alternatives_to(file: Path, files: Sequence[Path], declared: Collection[str]) -> list[Path]:
     """List the other files that set some of the same variables, except common ones."""
-    specific = [one for one in files if not words_of(one.name) & _COMMON]
+    specific = [one for one in files if not words_of(one.name) & COMMON]
     own = assigned_in(file, declared) if file in specific else set()
     return [one for one in specific if one != file and own & assigned_in(one, declared)]
 

@@ -14,6 +14,7 @@ from nomad_testkit.checks import ConsulAgents, Leader, RaftPeers
 from nomad_testkit.checks.diagnosis import all_checks
 from nomad_testkit.cli.check import wait_for_checks
 from nomad_testkit.deployment.lifecycle import deployed
+from nomad_testkit.onboarding.new_files import new_files
 from nomad_testkit.onboarding.scaffolding import scaffold
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets import Target
@@ -51,7 +52,8 @@ def encrypted(folder: Path) -> Example:
 
 
 def test_the_tests_that_init_writes_need_no_nomad(tmp_path: Path) -> None:
-    scaffold(tmp_path / "mine", "consul-cluster", "none")
+    with new_files(tmp_path / "mine") as new:
+        scaffold(new, "consul-cluster", "none")
     done = subprocess.run([sys.executable, "-m", "pytest", "mine"], cwd=tmp_path, capture_output=True, text=True)
     assert (done.returncode, "3 passed" in done.stdout) == (0, True), done.stdout
 

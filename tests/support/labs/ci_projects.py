@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from nomad_testkit.onboarding.new_files import new_files
 from nomad_testkit.onboarding.repository.settings import RepositorySettings
 from nomad_testkit.onboarding.scaffolding import adopt
 
@@ -12,4 +13,5 @@ def set_up(folder: Path, ci: str) -> None:
     """Write the settings and the workflows."""
     found = RepositorySettings.find(folder)
     assert found
-    adopt(folder, found, ci)
+    with new_files(folder) as new:
+        adopt(new, found, ci)

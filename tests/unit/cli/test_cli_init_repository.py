@@ -5,7 +5,7 @@ import os
 from pathlib import Path
 
 import pytest
-from support.command_line import call, json_answer
+from support.command_line import WHEEL, call, json_answer
 
 from nomad_testkit.amis.recipe import Recipe
 from nomad_testkit.plugin.session import load_settings, recipe_of
@@ -23,7 +23,7 @@ def write(folder: Path, files: dict[str, str]) -> None:
 
 
 def content(folder: Path) -> dict[str, str]:
-    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+    return {str(path.relative_to(folder)): path.read_text(errors="replace") for path in folder.rglob("*") if path.is_file()}
 
 
 @pytest.mark.ci
@@ -32,7 +32,7 @@ def test_pytest_reads_back_what_was_found(odd: str, pytester: pytest.Pytester) -
     root = pytester.path
     write(root, {f"{odd}/main.tf": HOSTS, f"{odd}/node.pkr.hcl": PACKER, f"{odd}/install.sh": ""})
     workflows = [".github/workflows/nomad-review.yml", ".github/workflows/nomad.yml"]
-    assert json_answer("init")["files"] == [*workflows, "pytest.ini", "requirements.txt"]
+    assert json_answer("init")["files"] == [*workflows, WHEEL, "pytest.ini", "requirements.txt"]
     config = pytester.parseconfig()
     assert Path(load_settings(config).example or "") == root / odd
     assert recipe_of(config) == Recipe(root / odd / "node.pkr.hcl", cwd=root / odd)
@@ -125,7 +125,7 @@ def test_the_repositorys_own_files_stay_and_apply(tmp_path: Path) -> None:
     own = {"main.tf": HOSTS, "tox.ini": "[pytest]\n", ".gitlab-ci.yml": "lint: {}\n", "requirements.txt": "boto3\n"}
     write(tmp_path, own)
     written = json_answer("init", str(tmp_path), "--ci", "gitlab")["files"]
-    assert written == [".gitlab/nomad-review.yml", ".gitlab/nomad.yml", "nomad-testkit.ini"]
+    assert written == [".gitlab/nomad-review.yml", ".gitlab/nomad.yml", WHEEL, "nomad-testkit.ini"]
     after = content(tmp_path)
     assert after.items() >= own.items()
     assert "- nomad-testkit nightly -- -c nomad-testkit.ini\n" in after[".gitlab/nomad.yml"]
@@ -162,7 +162,8 @@ def test_the_workflow_has_the_history_and_the_terraform_of_this_machine(
 
 
 NIGHTS = 'ours:\n  TOOLS: "terraform/1.9.8" # pinned\n  # later: nomad-testkit review\n  run: nomad-testkit nightly\n'
-SET_UP = {"main.tf": HOSTS, "pytest.ini": "[pytest]\nnomad_infrastructure = .\n", "requirements.txt": "nomad-testkit"}
+REQUIRED = {"requirements.txt": "nomad-testkit @ https://example.com/kit.whl"}
+SET_UP = {"main.tf": HOSTS, "pytest.ini": "[pytest]\nnomad_infrastructure = .\n", **REQUIRED}
 
 
 @pytest.mark.ci

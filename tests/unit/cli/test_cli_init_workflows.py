@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.command_line import call, json_answer
+from support.command_line import WHEEL, call, json_answer
 from support.commits import commit_all, save
 from support.labs.ci_projects import HOSTS
 from support.labs.workflows import load
@@ -189,11 +189,11 @@ def test_pushes_and_reviews_only_read_the_cache_that_the_default_branch_saves() 
 @pytest.mark.parametrize("directory", ["infra", "our infra/ä", "no", "review", "基础", "a'b\"c #d"])
 def test_a_project_in_a_subdirectory_gets_workflows_at_the_top_once(directory: str) -> None:
     save({f"{directory}/main.tf": HOSTS})
-    for ci, count in (("github", 4), ("gitlab", 3)):
+    for ci, count in (("github", 5), ("gitlab", 3)):
         files = json_answer("init", directory, "--ci", ci)["files"]
         assert sum(Path(directory, name).is_file() for name in files) == count
         assert json_answer("init", directory, "--ci", ci)["files"] == json_answer("init", directory)["files"] == []
-    assert sorted(path.name for path in Path(directory).iterdir()) == ["main.tf", "pytest.ini", "requirements.txt"]
+    assert {path.name for path in Path(directory).glob("[!.]*")} == {"main.tf", "pytest.ini", "requirements.txt"}
     assert not Path(".github/workflows/nomad-review.yml").exists()
     for workflow in map(load, GITHUB.parent.iterdir()):
         assert workflow["defaults"] == {"run": {"working-directory": directory}}
@@ -226,7 +226,7 @@ def test_a_linked_worktree_and_an_ignored_directory_are_their_own_top() -> None:
 def test_a_directory_that_no_workflow_can_use_gets_none(directory: str) -> None:
     save({f"{directory}/main.tf": HOSTS})
     answer = json_answer("init", directory)
-    assert (answer["files"], "no workflow" in str(answer["notes"])) == (["pytest.ini", "requirements.txt"], True)
+    assert (answer["files"], "no workflow" in str(answer["notes"])) == ([WHEEL, "pytest.ini", "requirements.txt"], True)
 
 
 def test_nothing_stays_at_the_top_if_a_file_cannot_be_written() -> None:

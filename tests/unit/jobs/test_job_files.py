@@ -126,8 +126,16 @@ def test_a_groups_count_in_json(given: Mapping[str, Any], count: int) -> None:
         ('{"a": 1}', 'expected a job with "ID" and "TaskGroups", or one in "Job"; found \'a\''),
         ("{}", "found none"),
         ('{"TaskGroups": []}', 'expected a string at "ID", found None'),
-        ('{"ID": "x", "TaskGroups": [1]}', 'expected a list of named groups at "TaskGroups", found [1]'),
-        ('{"ID": "x", "TaskGroups": "g"}', "found 'g'"),
+        ('{"ID": "x", "TaskGroups": [{}]}', 'expected a list of named groups at "TaskGroups", found [{}]'),
+        ('{"ID": "x", "TaskGroups": [1]}', 'it: expected an object at "TaskGroups[0]", found an integer'),
+        ('{"ID": "x", "Datacenters": "dc1"}', 'expected a list at "Datacenters", found a string'),
+        ('{"ID": "x", "Constraints": [null]}', 'expected an object at "Constraints[0]", found null'),
+        ('{"ID": "x", "Meta": {"a": 1}}', 'expected a string at "Meta.a", found an integer'),
+        ('{"ID": "x", "TaskGroups": [{"count": true}]}', 'an integer at "TaskGroups[0].Count", found true or false'),
+        ('{"ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [{}]}]}', 'a "Name" and a "Driver" in each task of'),
+        ('{"ID": "x", "Priority": NaN}', "expected a job in JSON, found NaN"),
+        ('{"ID": "x", "Other": ' + "[" * 100 + "]" * 100 + "}", "nested too deeply"),
+        ('{"job": ' + "[" * 100 + "]" * 100 + "}", "nested too deeply"),
     ],
 )
 def test_json_that_is_no_job(text: str, reason: str) -> None:
@@ -138,7 +146,7 @@ def test_json_that_is_no_job(text: str, reason: str) -> None:
 def test_hcl_is_left_to_nomad_in_both_of_its_syntaxes() -> None:
     for text in ('job "x" {}', '{"job": {"x": {}}}'):
         assert JobSource("it", text, Path()).json() is None
-    assert JobSource("it", '{"ID": "x", "TaskGroups": {}}', Path()).json() is not None
+    assert JobSource("it", '{"ID": "x", "TaskGroups": []}', Path()).json() is not None
 
 
 # -- files

@@ -167,6 +167,23 @@ def test_a_variable_that_no_job_declares_is_refused(tmp_path: Path, file: str, m
         shared_variables(jobs[0], write(tmp_path, {file: "tga = 1\nsize = 2"}), jobs)
 
 
+@pytest.mark.parametrize(
+    ("web", "file", "is_shared"),
+    [
+        ("web/job.nomad", "web/prod.hcl", False),
+        ("web/web.nomad", "web/env/prod.hcl", False),
+        ("web/nomad/web.nomad", "web/nomad/prod.hcl", False),
+        ("services/web.nomad", "services/prod.hcl", True),
+        ("job.nomad", "prod.hcl", True),
+        ("web/web.nomad", "env/prod.hcl", True),
+    ],
+)
+def test_a_file_in_a_jobs_own_directory_is_for_that_job(tmp_path: Path, web: str, file: str, is_shared: bool) -> None:
+    jobs = write(tmp_path, dict.fromkeys([web, "db/job.nomad"], 'variable "tag" {}\n' + JOB))
+    files = write(tmp_path, {file: "tag = 1"})
+    assert [bool(shared_variables(job, files, jobs)) for job in jobs] == [True, is_shared]
+
+
 def test_a_run_may_select_one_of_the_jobs_that_share_a_file(tmp_path: Path) -> None:
     web, _ = write(tmp_path, {"a/web.nomad": 'variable "tag" {}\n' + JOB, "b/db.nomad": 'variable "size" {}\n' + JOB})
     assert shared_variables(web, write(tmp_path, {"all.hcl": "tag = 1\nsize = 2"}), [web]) == "tag = 1\n"
