@@ -106,8 +106,8 @@ def run(tmp_path, monkeypatch):
         yield run
 
 
-def verdict(place="night.json"):
-    return json.loads(Path("nomad-artifacts", place).read_text())
+def verdict():
+    return json.loads(Path("nomad-artifacts/night.json").read_text())
 
 
 def causes():
@@ -115,7 +115,11 @@ def causes():
 
 
 @pytest.mark.ci
-def test_mistakes_on_a_branch_are_red_with_their_causes(run):
+def test_a_review_submits_its_jobs_as_updates_and_names_each_mistake(run):
+    save({"jobs/web.nomad.hcl": f"# Only a comment.\n{JOBS['web']}"})
+    ended = run("review", "--base", "main")
+    assert (ended.returncode, "launching the hosts" in ended.stdout) == (0, False), ended.stdout
+
     mistakes = {
         "tag": job("tag").replace("web:1", "web:l"),
         "volume": store("volume").replace("store-data", "store-date"),
@@ -125,15 +129,16 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
         "command": job("command").replace('"sh"', '"shh"'),
         "podman": job("podman").replace('"docker"', '"podman"'),
         "web": JOBS["web"].replace("hello", 'hi {{ if nomadVarExists \\"nomad/jobs/wbe\\" }}you{{ end }}'),
+        "daemon": JOBS["daemon"].replace("99999", "88888").replace("  group", "update {\n canary = 1\n}\n  group"),
+        "worker": JOBS["worker"].replace("  group", 'type = "system"\n  group'),
     }
     save({f"jobs/{name}.nomad.hcl": text for name, text in mistakes.items()})
     ended = run("review", "--base", "main")
     assert ended.returncode == 1, ended.stdout
-    assert (verdict("base/night.json")["jobs"], verdict("base/night.json")["passed"]) == (
-        {"judged": 6, "total": 6},
-        True,
-    )
+    assert not Path("nomad-artifacts/base").exists()
     expected = {
+        "daemon": "Nomad cannot place its update",
+        "worker in ops": 'Nomad refuses its update: cannot update job from type "service" to "system"',
         "tag": "the registry quay.io does not have the image quay.io/team/web:l",
         "volume": "missing the host volume store-date; did you mean store-data?",
         "meta": "missing ${meta.rol} = storage; did you mean role?",
@@ -147,7 +152,7 @@ def test_mistakes_on_a_branch_are_red_with_their_causes(run):
         expected, True
     ), causes()
     assert 'host_volumes = ["store-data", "store-date"]' in "".join(one["remedy"] for one in verdict()["failures"])
-    assert verdict()["review"]["left_to_night"] == ["job batch", "job daemon", "job store", "job worker in ops"]
+    assert verdict()["review"]["left_to_night"] == ["job batch", "job store"]
     assert {"job front", "job web"} <= {f"{one['kind']} {one['subject']}" for one in verdict()["results"]}
     status = subprocess.run(["git", "status", "--porcelain"], capture_output=True, text=True, check=True)
     assert "nomad-artifacts" not in status.stdout
@@ -170,8 +175,6 @@ def test_a_job_is_not_blamed_for_one_that_was_left_out(run):
     save({"jobs/server.nomad.hcl": server})
     subprocess.run(["git", "switch", "-q", "main"], check=True)
     commit_all(Path(), then_branch="change")
-    assert "passed: 7 of 7 jobs worked" in (ended := run("nightly")).stdout, ended.stdout
     calls = "for i in 1 2 3 4 5 6 7 8; do wget -qO- 127.0.0.1:7100 && exec sleep 99999; sleep 1; done; exit 1"
     save({"jobs/caller.nomad.hcl": store("caller").replace("sleep 99999", calls).replace("args ", f"{on_host}\nargs ")})
-    assert "passed: 8 of 8 jobs worked" in (ended := run("review", "--base", "main")).stdout, ended.stdout
-    assert "reusing the results of main" in ended.stdout
+    assert "passed: 1 of 1 job worked" in (ended := run("review", "--base", "main")).stdout, ended.stdout
