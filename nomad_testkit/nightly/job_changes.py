@@ -183,6 +183,7 @@ def _with_symptoms(loss: Result, results: Sequence[Result]) -> Result:
             symptoms.append(f"job {one.subject} fails")
         if pages or one.kind == JOB:
             details.append(one.as_regression or one.cause)
+    loss = replace(loss, remedy="Register the service again, or change the jobs that look it up in the same commit.")
     if not symptoms:
         return loss
     ending = f"; {short_list(list(dict.fromkeys(symptoms)), 2)}"
