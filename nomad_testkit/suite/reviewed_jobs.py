@@ -14,16 +14,17 @@ from nomad_testkit import Cluster, Settings
 from nomad_testkit.baseline.record import JOB_SPECS, SUITES, UNPROVIDED, Group, Record
 from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.baseline.sources.jobs import job_sections
-from nomad_testkit.baseline.views.jobs import FILE, is_edited, jobs_in
+from nomad_testkit.baseline.views.jobs import ADDRESS, FILE, is_edited, jobs_in
 from nomad_testkit.events import JobEvent, emit
 from nomad_testkit.jobs.lookups import data_named_by
 from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.night_request import BaseRequest, request_of
-from nomad_testkit.provision.terraform.jobs import planned_jobs
+from nomad_testkit.provision.terraform.jobs import RenderedJob, planned_jobs
+from nomad_testkit.provision.terraform.stored import as_stored
 from nomad_testkit.results.of_events import of_job
 from nomad_testkit.results.result import JOB, NOT_JUDGED, Result
 from nomad_testkit.results.verdict import remembered
-from nomad_testkit.scenarios.jobs.base_versions import BaseJobs, paired, with_base_versions
+from nomad_testkit.scenarios.jobs.base_versions import BaseJobs, with_base_versions
 from nomad_testkit.scenarios.jobs.misfits import declared_example
 from nomad_testkit.scenarios.jobs.rounds import Rounds
 from nomad_testkit.scenarios.jobs.rows import Row
@@ -48,26 +49,37 @@ def with_changes(
     of_base = BaseJobs.of(base.folder, base.paths, base.var_files)
     files = with_base_versions([job for job in jobs if not job.is_resource], of_base, partial(with_spec, cluster))
     resources = [job for job in jobs if job.is_resource]
-    return [*_with_earlier_resources(request, cluster, base, resources), *files]
+    return [*_with_earlier_resources(request, cluster, settings, base, resources), *files]
 
 
 def _with_earlier_resources(
-    request: pytest.FixtureRequest, cluster: Cluster, base: BaseRequest, jobs: Sequence[JobFile]
+    request: pytest.FixtureRequest, cluster: Cluster, settings: Settings, base: BaseRequest, jobs: Sequence[JobFile]
 ) -> list[JobFile]:
     """Give Terraform's edited jobs their base's versions. That takes a plan, so the baseline says which they are."""
     recorded = jobs_in(baseline_of(request.config) or Record({})) or {}
-    edited = []
-    for job in (job for job in jobs if job.spec):
-        [(section, facts)] = job_view(cluster, [job]).sections.items()
-        if section in recorded and is_edited(recorded[section], facts):
-            edited.append(job)
-    if not edited:
+    addresses = {
+        str(facts[ADDRESS]): str(recorded[section].get(ADDRESS))
+        for section, facts in job_view(cluster, [job for job in jobs if job.spec]).sections.items()
+        if section in recorded and is_edited(recorded[section], facts)
+    }
+    if not addresses:
         return list(jobs)
-    rendered = planned_jobs(cluster, list(map(Path, [*base.paths, *filter(None, [base.configuration])])))
-    addresses = {job.path for job in edited}
-    earlier = [job_of_resource(cluster, one) for one in rendered if one.address in addresses]
-    marked = {job.path: job for job in paired(edited, [replace(one, folder=Path(base.folder)) for one in earlier])[0]}
-    return [marked.get(job.path, job) for job in jobs]
+    configuration = Path(base.configuration) if base.configuration else None
+    var_files = as_stored(settings, configuration).var_file if configuration else ()
+    rendered = {
+        one.address: one for one in planned_jobs(cluster, list(map(Path, base.paths)), configuration, var_files)
+    }
+
+    def with_earlier(job: JobFile) -> JobFile:
+        if job.path not in addresses:
+            return job
+        missing = RenderedJob(addresses[job.path], "", {}, None, "a plan of the base does not render it")
+        earlier = job_of_resource(cluster, rendered.get(missing.address, missing))
+        if earlier.spec and earlier.key != job.key:  # its id has a value that only the apply knows
+            earlier = job_of_resource(cluster, missing)
+        return replace(job, change=Change.EDITED, earlier=replace(earlier, folder=Path(base.folder)))
+
+    return list(map(with_earlier, jobs))
 
 
 def other_environments(request: pytest.FixtureRequest, cluster: Cluster, settings: Settings) -> list[Row]:

@@ -13,7 +13,7 @@ from nomad_testkit.errors import UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.jobs.files import assignments, check_var_files, read_source
 from nomad_testkit.jobs.parsing import convert
-from nomad_testkit.jobs.search import job_configurations, job_files
+from nomad_testkit.jobs.search import has_job_resources, job_configurations, job_files
 from nomad_testkit.jobs.var_files import declared_by, job_variables_in
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.review.inputs import Change
@@ -28,12 +28,20 @@ from nomad_testkit.settings import Settings
 from nomad_testkit.settings.ini_files import IniFiles
 
 
+def has_jobs(example: ExampleRun) -> bool:
+    """Return whether an example's suites run any job of the project."""
+    project, plan = example.planned
+    if not (plan.example and plan.deploys):
+        return False
+    return bool(project.settings.jobs or jobs_of_example(plan.example)) or has_job_resources(plan.example.folder)
+
+
 def needs_no_base_night(example: ExampleRun) -> bool:
     """Return whether all that a review compares is job files, whose base's versions its own session can run."""
     project, plan = example.planned
     settings = project.settings
     has_resources = any(folder for path in settings.jobs for folder in job_configurations(path.absolute()))
-    return plan.has_only_jobs and not (settings.tests or settings.baseline or has_resources)
+    return plan.has_only_jobs and has_jobs(example) and not (settings.tests or settings.baseline or has_resources)
 
 
 def base_request(example: ExampleRun, change: Change, repository: Repository, checkout: Path) -> BaseRequest:

@@ -26,6 +26,7 @@ from nomad_testkit.nightly.review.base_rollouts import BaseRollout, BaseRollouts
 from nomad_testkit.nightly.review.inputs import Change
 from nomad_testkit.nightly.review.job_inputs import (
     base_request,
+    has_jobs,
     has_same_specifications,
     needs_no_base_night,
     removed_if_none_runs,
@@ -116,7 +117,7 @@ class ReviewMode(Mode):
     def _find_base_jobs(self, example: ExampleRun) -> None:
         """Note where an example's earlier jobs are. If it has only jobs and none has to run, it needs no hosts."""
         review, (project, plan) = self._review, example.planned
-        if not plan.deploys:
+        if not has_jobs(example):
             return
         base = example.base_jobs = base_request(example, review.change, self._repository, self._checkout)
         has_same_setup = review.change.has_same_job_setup and has_same_specifications(project.settings, base)

@@ -6,7 +6,7 @@ source and provider is removed, and a reference to it becomes a value that the p
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -43,18 +43,35 @@ class PlannedJob:
     obstacle: str = ""
 
 
-def plan_jobs(folder: Path, tool: Tool, selected: str, scratch: Path) -> tuple[Workspace, list[PlannedJob]]:
+@dataclass(frozen=True)
+class PlanValues:
+    """The values of a configuration's variables besides its own, as `Workspace.create` takes them."""
+
+    var_files: Sequence[Path] = ()
+    suggested: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    given: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+
+def plan_jobs(
+    folder: Path, tool: Tool, selected: str, scratch: Path, values: PlanValues
+) -> tuple[Workspace, list[PlannedJob]]:
     """Plan a copy of a configuration in `scratch`, in the workspace `selected`, and return the copy and its jobs.
 
     Raise ExampleError if it cannot be copied, isolated or initialized, and TerraformError if the program does not end.
     """
-    configuration, deadline = Configuration.read(folder), Deadline.after(SECONDS)
+    configuration, deadline = Configuration.read(folder).with_var_files(values.var_files), Deadline.after(SECONDS)
     workspace = Workspace.create(
-        scratch, configuration, tool, suggested={}, given={}, environ=os.environ, choices={"workspace": selected}
+        scratch,
+        configuration,
+        tool,
+        suggested=values.suggested,
+        given=values.given,
+        environ=os.environ,
+        choices={"workspace": selected},
     )
     runner = workspace.offline_runner(tool)
     addresses = stand_in_for_jobs(workspace, runner, deadline)
-    have = {*configuration.mentioned(), *in_environment(os.environ)}
+    have = {*configuration.mentioned(), *in_environment(os.environ), *values.suggested, *values.given}
     required = [name for name, one in configuration.variables.items() if one.required and one.parsed]
     unset = {f"var.{name}" for name in required if name not in have}
     sources = _isolate(workspace, unset)

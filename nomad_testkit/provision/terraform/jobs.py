@@ -18,7 +18,7 @@ lazy from nomad_testkit.jobs.search import job_configurations
 lazy from nomad_testkit.provision.terraform.config.job_resources import PREFIX, STAND_IN, job_address, job_resources
 lazy from nomad_testkit.provision.terraform.config.module_tree import DEFAULT_WORKSPACE, Module
 lazy from nomad_testkit.provision.terraform.deploy import running_again
-lazy from nomad_testkit.provision.terraform.job_plan import plan_jobs
+lazy from nomad_testkit.provision.terraform.job_plan import PlanValues, plan_jobs
 lazy from nomad_testkit.provision.terraform.state import State
 lazy from nomad_testkit.provision.terraform.tool import find_tool
 lazy from nomad_testkit.provision.terraform.workspace import STATE, Workspace
@@ -59,20 +59,30 @@ def rendered_jobs(cluster: Cluster, paths: Sequence[Path] = ()) -> list[Rendered
                 # A state has the type beside each value that may have any.
                 values = {name: one["value"] for name, one in resource.values.items() if isinstance(one, dict)}
                 jobs.append(_rendered(job_address(resource.address), values, own))
-    return jobs + _of_roots(_other_roots(paths, own), run, own, is_stated=True)
+    for folder in _other_roots(paths, own):
+        planned = _planned(folder, run, PlanValues())
+        jobs += planned
+        if any(job.text for job in planned):
+            line = f"a plan without providers stands in for the apply of {folder}"
+            substitutions.state(f"{line}: it renders the jobs, and creates nothing", logger.info)
+    return jobs
 
 
-def planned_jobs(cluster: Cluster, paths: Sequence[Path]) -> list[RenderedJob]:
-    """List the jobs of another version of the project's root configurations, by a plan without providers."""
+def planned_jobs(
+    cluster: Cluster, paths: Sequence[Path], configuration: Path | None, var_files: Sequence[Path]
+) -> list[RenderedJob]:
+    """List the jobs of another version of the project, by plans without providers. Raise OSError.
+
+    `configuration` is that version of the cluster's own, which gets `var_files` and the cluster's other values.
+    """
     run = Run.by_id(cluster.run_id)
-    return _of_roots(_other_roots(paths, None), run, Workspace.load(run.folder) if run else None, is_stated=False)
-
-
-def _of_roots(folders: Sequence[Path], run: Run | None, own: Workspace | None, *, is_stated: bool) -> list[RenderedJob]:
+    own = Workspace.load(run.folder) if run else None
     jobs = []
-    for folder in folders:
-        with tempfile.TemporaryDirectory(prefix="jobs-", dir=run.folder if run else None) as scratch:
-            jobs += _planned(folder, own, Path(scratch), is_stated=is_stated)
+    for folder in _other_roots([*paths, *filter(None, [configuration])], None):
+        values = PlanValues()
+        if own and configuration and folder == configuration.resolve():
+            values = PlanValues(var_files, own.variables, own.given)
+        jobs += _planned(folder, run, values)
     return jobs
 
 
@@ -96,18 +106,17 @@ def _other_roots(paths: Sequence[Path], own: Workspace | None) -> list[Path]:
     return [folder for folder in dict.fromkeys(found) if folder not in called]
 
 
-def _planned(folder: Path, own: Workspace | None, scratch: Path, *, is_stated: bool) -> list[RenderedJob]:
-    try:
-        tool = find_tool(own.tool if own else None, folder)
-        workspace, planned = plan_jobs(folder, tool, own.selected if own else DEFAULT_WORKSPACE, scratch)
-    except TestkitError as error:
-        obstacle = redact(f"it cannot be rendered: {' '.join(str(error).split())}")
-        addresses = job_resources(Module.read(folder)) or [f"the jobs of {folder.name}"]
-        return [RenderedJob(address, "", {}, None, obstacle) for address in addresses]
-    line = f"a plan without providers stands in for the apply of {folder}: it renders the jobs, and creates nothing"
-    if is_stated:
-        substitutions.state(line, logger.info)
-    return [_rendered(job.address, job.values, workspace, job.obstacle) for job in planned]
+def _planned(folder: Path, run: Run | None, values: PlanValues) -> list[RenderedJob]:
+    own = Workspace.load(run.folder) if run else None
+    with tempfile.TemporaryDirectory(prefix="jobs-", dir=run.folder if run else None) as scratch:
+        try:
+            tool, selected = find_tool(own.tool if own else None, folder), own.selected if own else DEFAULT_WORKSPACE
+            workspace, planned = plan_jobs(folder, tool, selected, Path(scratch), values)
+        except TestkitError as error:
+            obstacle = redact(f"it cannot be rendered: {' '.join(str(error).split())}")
+            addresses = job_resources(Module.read(folder)) or [f"the jobs of {folder.name}"]
+            return [RenderedJob(address, "", {}, None, obstacle) for address in addresses]
+        return [_rendered(job.address, job.values, workspace, job.obstacle) for job in planned]
 
 
 def _rendered(address: str, values: Mapping[str, Any], workspace: Workspace, obstacle: str = "") -> RenderedJob:

@@ -213,6 +213,11 @@ class Workspace:
             said.hear(line)
         return plain("\n".join(said.lines)) + "\n"
 
+    @property
+    def given(self) -> dict[str, Any]:
+        """The values that beat all others."""
+        return dict(json.loads((self.folder / _GIVEN).read_text()))
+
     def give(self, values: Mapping[str, Any]) -> None:
         """Replace the values that beat all others."""
         write_private(self.folder / _GIVEN, json.dumps(values, indent=1))

@@ -187,7 +187,8 @@ class UpdatedJobs(WithLeftOutJobs):
 
     def _why_unplaced(self, row: Row) -> str:
         proof = self._proofs.get(row.submission.name)
-        return proof.why_unplaced if proof and row.watched and not row.has_worked else ""
+        is_waiting = row.watched and row.before and row.before.state == NOT_JUDGED
+        return proof.why_unplaced if proof and is_waiting else ""
 
     def _objection(self, row: Row, old: Row | None) -> Outcome | None:
         """Return why Nomad does not carry out an update; None if the test's small cluster may be the cause."""

@@ -18,7 +18,7 @@ from nomad_testkit.provision.terraform.config.module_tree import Module
 from nomad_testkit.provision.terraform.example import TerraformExample
 from nomad_testkit.provision.terraform.guards.preflight import outside
 from nomad_testkit.provision.terraform.job_stand_ins import stand_in_for_jobs
-from nomad_testkit.provision.terraform.jobs import RenderedJob, rendered_jobs
+from nomad_testkit.provision.terraform.jobs import RenderedJob, planned_jobs, rendered_jobs
 from nomad_testkit.provision.terraform.tool import Tool
 from nomad_testkit.provision.terraform.validation import validate
 from nomad_testkit.provision.terraform.workspace import saved_plan
@@ -177,6 +177,17 @@ def with_stand_ins(tool: Tool, folder: Path, run: Run) -> Applying:
     one = applying(tool, folder, run.folder, environ={"TF_CLI_CONFIG_FILE": os.environ["TF_CLI_CONFIG_FILE"]})
     stand_in_for_jobs(one.workspace, one.runner, Deadline.after(60))
     return one
+
+
+def test_another_version_is_planned_with_its_var_files_and_the_clusters_values(
+    tool: Tool, tmp_path: Path, run: Run
+) -> None:
+    main = 'variable "tag" {}\nvariable "name" {}\nresource "nomad_job" "a" { jobspec = "${var.name}:${var.tag} TEXT" }'
+    deployed = with_stand_ins(tool, write(tmp_path / "branch", main=main), run)
+    deployed.workspace.give({"name": "web"})
+    base = write(tmp_path / "base", main=main.replace("TEXT", "old"), **{"prod.tfvars": 'tag = "1"'})
+    cluster: Any = SimpleNamespace(run_id=run.run_id)
+    assert [job.text for job in planned_jobs(cluster, [], base, [base / "prod.tfvars"])] == ["web:1 old"]
 
 
 def test_the_clusters_jobs_are_rendered_by_its_apply(tool: Tool, tmp_path: Path, run: Run) -> None:
