@@ -7,6 +7,8 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
+from nomad_testkit.errors import did_you_mean
+from nomad_testkit.examples.client_options import CAPABILITIES, DENIED_FUNCTIONS, NAMESPACE_KINDS, capability_name
 from nomad_testkit.examples.tables import example_error, read_table, toml_type
 
 DRIVERS = ("docker", "exec", "raw_exec")
@@ -17,12 +19,23 @@ _FORMATS = {
     "datacenter": (r"[^*]+", "a name without *"),
     "hostname": (r"|[A-Za-z0-9][A-Za-z0-9.-]{0,62}", "letters, digits, - and ."),
 }
+_ITEM_FORMATS = {
+    "host_paths": (r"/[^$]*", "absolute paths without $"),
+    "docker_modes": (
+        rf"({'|'.join(NAMESPACE_KINDS)})=[\w:*./-]+",
+        f"modes such as pid=host, for {', '.join(NAMESPACE_KINDS)}",
+    ),
+    "docker_networks": (r"(?!(bridge|default|host|none)$)[A-Za-z0-9][\w.-]*", "the names of your own networks"),
+    "template_functions": ("|".join(DENIED_FUNCTIONS), f"some of {', '.join(DENIED_FUNCTIONS)}"),
+}
 NAMESPACE = re.compile(r"[A-Za-z0-9-]{1,128}")
+PRIORITIES = range(100, 32767)
+"""The values that Nomad takes as its `job_max_priority`; the first is the default."""
 
 
 @dataclass(frozen=True)
 class DeclaredClient:
-    """A table such as [clients.storage]: what some identical clients offer to the scheduler."""
+    """A table such as [clients.storage]: what some identical clients offer, and allow beyond Nomad's defaults."""
 
     datacenter: str = "dc1"
     node_pool: str = "default"
@@ -33,6 +46,16 @@ class DeclaredClient:
     drivers: tuple[str, ...] = ()
     host_volumes: tuple[str, ...] = ()
     host_networks: tuple[str, ...] = ()
+    host_paths: tuple[str, ...] = ()
+    docker_volumes: bool = False
+    docker_privileged: bool = False
+    docker_caps: tuple[str, ...] = ()
+    docker_modes: tuple[str, ...] = ()
+    docker_networks: tuple[str, ...] = ()
+    exec_caps: tuple[str, ...] = ()
+    exec_root: bool = False
+    template_functions: tuple[str, ...] = ()
+    template_host_files: bool = False
     meta: Mapping[str, str] = field(default_factory=dict)
     cpu: int = 4000
     """In MHz."""
@@ -50,7 +73,13 @@ class DeclaredClient:
         for key, (pattern, expected) in _FORMATS.items():
             if not re.fullmatch(pattern, getattr(self, key), re.ASCII):
                 return key, expected
-        for key in ("datacenter", "node_class", "name", "host_volumes", "host_networks", "meta"):
+        for key, (pattern, expected) in _ITEM_FORMATS.items():
+            if not all(re.fullmatch(pattern, item, re.ASCII) for item in getattr(self, key)):
+                return key, expected
+        for key in ("docker_caps", "exec_caps"):
+            if unknown := set(map(capability_name, getattr(self, key))) - {"all", *CAPABILITIES}:
+                return key, f"capabilities of Linux, not {min(unknown)!r}{did_you_mean(min(unknown), CAPABILITIES)}"
+        for key in ("datacenter", "node_class", "name", "host_volumes", "host_networks", "host_paths", "meta"):
             if not all(map(str.isprintable, _texts(getattr(self, key)))):
                 return key, "text without control characters"
         for key in ("count", "cpu", "memory"):
@@ -69,6 +98,8 @@ class _File:
     description: str = ""
     docker: bool = False
     namespaces: tuple[str, ...] = ()
+    memory_oversubscription: bool = False
+    job_max_priority: int = PRIORITIES[0]
 
 
 @dataclass(frozen=True)
@@ -80,6 +111,8 @@ class DeclaredCluster:
     """Whether the hosts have Docker and the CNI plugins, which bridge networks need."""
     namespaces: tuple[str, ...] = ()
     description: str = ""
+    memory_oversubscription: bool = False
+    job_max_priority: int = PRIORITIES[0]
 
     @staticmethod
     def is_in(document: Mapping[str, Any]) -> bool:
@@ -96,15 +129,29 @@ class DeclaredCluster:
             if not NAMESPACE.fullmatch(namespace):
                 raise example_error(file, "namespaces", toml_type(namespace), "letters, digits and -")
         clients = {name: _client(file, name, table) for name, table in tables.clients.items()}
-        if not tables.docker and any("docker" in client.drivers for client in clients.values()):
-            raise example_error(file, "docker", "a client with the driver docker", "`docker = true` above the tables")
-        return cls(clients, tables.docker, tables.namespaces, tables.description)
+        if tables.job_max_priority not in PRIORITIES:
+            expected = f"{PRIORITIES[0]} to {PRIORITIES[-1]}"
+            raise example_error(file, "job_max_priority", toml_type(tables.job_max_priority), expected)
+        # The driver implies it, so that a table can be appended without an edit at the top.
+        docker = tables.docker or any("docker" in client.drivers for client in clients.values())
+        return cls(
+            clients,
+            docker,
+            tables.namespaces,
+            tables.description,
+            tables.memory_oversubscription,
+            tables.job_max_priority,
+        )
+
+    def top_lines(self, earlier: DeclaredCluster | None = None) -> list[str]:
+        """Return the keys above the tables that differ from an earlier version, or else from the defaults."""
+        earlier = earlier or DeclaredCluster()
+        keys = [key.name for key in fields(self) if getattr(self, key.name) != getattr(earlier, key.name)]
+        return [toml_line(key, getattr(self, key)) for key in keys if key != "clients"]
 
     def lines(self) -> list[str]:
         """Return the lines of its file."""
-        lines = [toml_line("docker", self.docker)]
-        if self.namespaces:
-            lines.append(toml_line("namespaces", self.namespaces))
+        lines = self.top_lines()
         for name, client in self.clients.items():
             lines += ["", f"[clients.{name}]", *client.lines()]
         return lines

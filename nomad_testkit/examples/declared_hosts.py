@@ -1,14 +1,25 @@
 """Expand a declared cluster into the tables and the user data of an ordinary example."""
 
+import gzip
 import json
 import re
+import shlex
+from pathlib import Path
 from typing import Any
 
-from nomad_testkit.examples.declared import DeclaredClient, DeclaredCluster
+from nomad_testkit.examples.client_options import (
+    DEFAULT_CAPABILITIES,
+    DENIED_FUNCTIONS,
+    NAMESPACE_KINDS,
+    capability_name,
+)
+from nomad_testkit.examples.declared import PRIORITIES, DeclaredClient, DeclaredCluster
 from nomad_testkit.examples.folders import FILE
+from nomad_testkit.examples.tables import example_error
 from nomad_testkit.examples.variables import expand_user_data
 from nomad_testkit.files.toml import parse_toml
 from nomad_testkit.modules.bundle import examples_dir
+from nomad_testkit.modules.cluster_variables import USER_DATA_BYTES
 
 AGENT_PORTS = (22, 4646, 8301, 8500, 8502, 8600)
 """Those on which sshd, Nomad and Consul listen on a client."""
@@ -18,15 +29,8 @@ _DECLARED_INSTEAD = {"datacenter": "", "node_pool": "default", "drivers": "", "h
 _DEFAULTS = {"num_servers": 1, "instance_type": "t3.2xlarge"}
 """The instance type only limits what tasks really use. An embedded host reserves none of it."""
 _VOLUMES = "/srv/host-volumes"
-_DOCKER_PLUGIN = """plugin "docker" {
-  config {
-    infra_image = "pause:local"
-    allow_caps = ["all"]
-    gc { image = false }
-    volumes { enabled = true }
-  }
-}"""
-"""It replaces the bundled block. Which capabilities a team's clients allow is not declared, so none fails a job."""
+_CONFIGURATION = "/opt/nomad/config/zz-declared.hcl"
+"""Nomad reads its files in the order of their names, and the last one wins."""
 
 
 def tables_of(declared: DeclaredCluster) -> dict[str, Any]:
@@ -61,17 +65,54 @@ def scripts_of(declared: DeclaredCluster) -> dict[str, bytes]:
     for name in declared.namespaces:
         body = json.dumps({"Name": name})
         server += f"curl -fsS --retry 10 --data '{body}' http://127.0.0.1:4646/v1/namespace\n"
-    scripts = {"servers": server}
+    scripts = {"servers": "\n".join(["#!/bin/bash", "set -e", *_written(_of_servers(declared)), server])}
     for name, one in declared.clients.items():
         scripts[name] = "\n".join(["#!/bin/bash", "set -e", *_preparation(one), client])
     return {name: script.encode() for name, script in scripts.items()}
 
 
+def within_limit(file: Path, group: str, script: bytes) -> bytes:
+    """Return a group's user data, compressed if EC2 would refuse it otherwise. Raise ExampleError."""
+    if len(script) <= USER_DATA_BYTES:
+        return script
+    packed = gzip.compress(script, mtime=0)
+    if len(packed) > USER_DATA_BYTES:
+        found = f"values that take {len(packed)} bytes of user data, of which EC2 allows {USER_DATA_BYTES}"
+        if group == "servers":
+            raise example_error(file, "namespaces", found, "fewer of them")
+        raise example_error(
+            file, f"clients.{group}", found, "fewer host_volumes and host_paths; move some to a new table"
+        )
+    return packed
+
+
+def _written(configuration: list[str]) -> list[str]:
+    return [f"cat > {_CONFIGURATION} << 'END'", *configuration, "END"]
+
+
+def _of_servers(declared: DeclaredCluster) -> list[str]:
+    lines = ["server {"]
+    if declared.job_max_priority != PRIORITIES[0]:
+        lines.append(f"job_max_priority = {declared.job_max_priority}")
+    if declared.memory_oversubscription:
+        # The block replaces all of the scheduler's defaults.
+        preemption = "preemption_config { system_scheduler_enabled = true }"
+        lines += ["default_scheduler_config {", "memory_oversubscription_enabled = true", preemption, "}"]
+    return [*lines, "}"]
+
+
 def _preparation(client: DeclaredClient) -> list[str]:
-    # Nomad reads its files in the order of their names, and the last one wins.
-    lines = ["cat > /opt/nomad/config/zz-declared.hcl << 'END'", *_configuration(client), "END"]
+    lines = _written([*_configuration(client), *_plugins(client)])
+    if client.docker_modes:  # Nomad before 2.0.4 allows every mode, and does not start with this block
+        lines.append(f"grep -qaF allowed_modes /opt/nomad/bin/nomad || sed -i /^allowed_modes/d {_CONFIGURATION}")
     if client.host_volumes:
         lines.append(f"install -d -m 0777 {' '.join(map(_path_of, client.host_volumes))}")
+    if client.host_paths:  # one that cannot be created fails only the jobs that mount it
+        paths = shlex.join(sorted(client.host_paths))
+        lines.append(f'for path in {paths}; do [ -e "$path" ] || install -d -m 0777 "$path" || true; done')
+    if client.docker_networks and "docker" in client.drivers:
+        lines.append("systemctl start docker.service")
+        lines += [f"docker network create {name}" for name in dict.fromkeys(client.docker_networks)]
     if client.hostname:
         lines += [f"hostname {client.hostname}", f"echo 127.0.1.1 {client.hostname} >> /etc/hosts"]
     return lines
@@ -88,7 +129,10 @@ def _configuration(client: DeclaredClient) -> list[str]:
         f"cpu_total_compute = {client.cpu}",
         f"memory_total_mb = {client.memory}",
         f'reserved {{ reserved_ports = "{",".join(map(str, AGENT_PORTS))}" }}',
-        f'options = {{ "driver.allowlist" = "{",".join(client.drivers)}" }}',
+        "options = {",
+        f'"driver.allowlist" = "{",".join(client.drivers)}"',
+        *(['"user.denylist" = ""'] if client.exec_root else []),
+        "}",
         "meta {",
         *(f"{_quoted(key)} = {_quoted(value)}" for key, value in client.meta.items()),
         "}",
@@ -96,7 +140,41 @@ def _configuration(client: DeclaredClient) -> list[str]:
     lines += [f'host_volume {_quoted(name)} {{ path = "{_path_of(name)}" }}' for name in client.host_volumes]
     interface = _quoted('{{ GetDefaultInterfaces | limit 1 | attr "name" }}')
     lines += [f"host_network {_quoted(name)} {{ interface = {interface} }}" for name in client.host_networks]
-    return [*lines, "}", *([_DOCKER_PLUGIN] if "docker" in client.drivers else [])]
+    templates = []
+    if client.template_functions:
+        denied = [name for name in DENIED_FUNCTIONS if name not in client.template_functions]
+        templates.append(f"function_denylist = {json.dumps(denied)}")
+    if client.template_host_files:
+        templates.append("disable_file_sandbox = true")
+    if templates:
+        lines += ["template {", *templates, "}"]
+    return [*lines, "}"]
+
+
+def _plugins(client: DeclaredClient) -> list[str]:
+    """Return Nomad's defaults and what is declared. The block of docker replaces the bundled one."""
+    lines = []
+    if client.exec_caps:
+        lines += ['plugin "exec" {', "config {", _allow_caps(client.exec_caps), "}", "}"]
+    if "docker" not in client.drivers:
+        return lines
+    # Nomad would delete the local image with the last allocation that uses it.
+    lines += ['plugin "docker" {', "config {", 'infra_image = "pause:local"', "gc { image = false }"]
+    if client.docker_volumes:
+        lines.append("volumes { enabled = true }")
+    if client.docker_privileged:
+        lines.append("allow_privileged = true")
+    if client.docker_caps:
+        lines.append(_allow_caps(client.docker_caps))
+    if client.docker_modes:
+        pairs = [mode.split("=") for mode in client.docker_modes]
+        lists = (f"{kind} = {json.dumps([mode for of, mode in pairs if of == kind])}" for kind in NAMESPACE_KINDS)
+        lines.append(f"allowed_modes {{ {', '.join(lists)} }}")
+    return [*lines, "}", "}"]
+
+
+def _allow_caps(added: tuple[str, ...]) -> str:
+    return f"allow_caps = {json.dumps([*DEFAULT_CAPABILITIES, *map(capability_name, added)])}"
 
 
 def _path_of(volume: str) -> str:

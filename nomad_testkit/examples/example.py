@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Self
 
 from nomad_testkit.errors import ExampleError, SettingsError, did_you_mean, errors_as, near_miss
 from nomad_testkit.examples.declared import DeclaredCluster
-from nomad_testkit.examples.declared_hosts import scripts_of, tables_of
+from nomad_testkit.examples.declared_hosts import scripts_of, tables_of, within_limit
 from nomad_testkit.examples.folders import FILE, files_in, find_folder
 from nomad_testkit.examples.login_key import check_login
 from nomad_testkit.examples.roles import AgentCounts, Roles, check_roles
@@ -337,6 +337,8 @@ class Example:
         inputs = expand_input(self.file, key, table.inputs, given)
         if name in self._scripts:
             inputs["user_data"] = expand_user_data(self._scripts[name], values)
+            if self.declared:
+                inputs["user_data"] = within_limit(self.file, name, inputs["user_data"])
         module = read_table(self.file, key, MODULES[table.module], inputs, owner=table.module)
         for input_, found, expected in module.faults():
             file = self.folder / table.user_data if input_ == "user_data" and table.user_data else self.file

@@ -7,11 +7,14 @@ from dataclasses import dataclass, replace
 from itertools import count
 
 from nomad_testkit.errors import did_you_mean
-from nomad_testkit.examples.declared import NAMESPACE, DeclaredClient, DeclaredCluster, toml_line
+from nomad_testkit.examples.declared import NAMESPACE, PRIORITIES, DeclaredClient, DeclaredCluster
 from nomad_testkit.jobs.fitting import Demand, Json, demands_of
+from nomad_testkit.jobs.host_limits import missing_software
 
 _MOST_ALIKE = 3
 """The most clients of one table. A job that needs more runs with a lower count."""
+_CORE, _ALL_CORES = 10_000, 20_000
+"""The MHz that a reserved core takes at most: the speed of a whole host is spread over this machine's processors."""
 
 
 @dataclass(frozen=True)
@@ -19,63 +22,136 @@ class Misfit:
     """What a declared cluster is missing for a job."""
 
     missing: Sequence[str]
+    """What keeps the scheduler from placing it."""
+    refused: Sequence[str]
+    """What the servers, or a client on which it may be placed, do not allow."""
     lines: Sequence[str]
     """Those that would declare it, each below the table that it belongs to."""
     hint: str = ""
 
     def __str__(self) -> str:
-        return f"it fits no declared client; the nearest is missing {' and '.join(self.missing)}{self.hint}"
+        parts = []
+        if self.missing:
+            parts.append(f"it fits no declared client; the nearest is missing {' and '.join(self.missing)}{self.hint}")
+        if self.refused:
+            parts.append(f"it needs what is not declared: {', '.join(self.refused)}")
+        return "; ".join(parts)
 
 
 def why_impossible(job: Json) -> list[str]:
     """List what a job needs, and no declared cluster can have."""
-    return list(dict.fromkeys(why for demand in demands_of(job) for why in demand.impossible))
+    unplaceable = [why for demand in demands_of(job) for why in demand.impossible]
+    return list(dict.fromkeys(unplaceable or missing_software(job)))
 
 
-def declare(jobs: Sequence[Json]) -> DeclaredCluster:
-    """Return few clients on which all jobs fit, except for the impossible ones."""
+def declare(jobs: Sequence[Json], declared: DeclaredCluster | None = None, nomad_version: str = "") -> DeclaredCluster:
+    """Return few clients on which all jobs run, except for the impossible ones.
+
+    A `declared` cluster keeps all that it has, and gets only what its version of Nomad is missing for the jobs.
+    """
+    declared = declared or DeclaredCluster()
     possible = [job for job in jobs if not why_impossible(job)]
     demands = [demand for job in possible for demand in demands_of(job)]
-    clients: list[tuple[DeclaredClient, list[Demand]]] = []
-    for demand in sorted(demands, key=_rank):
-        for number, (client, taken) in enumerate(clients):
-            extended = demand.added_to(client)
-            if extended and all(_serves(extended, one) for one in (*taken, demand)):
-                clients[number] = extended, [*taken, demand]
-                break
-        else:
-            clients.append((_new_client(demand), [demand]))
-    named: dict[str, DeclaredClient] = {}
-    for client, taken in clients or [(DeclaredClient(drivers=("exec", "raw_exec")), [])]:
-        named[_free_name(client, named)] = _with_room(client, taken, demands)
-    namespaces = {job.get("Namespace") or "default" for job in jobs} - {"default"}
-    return DeclaredCluster(
-        named, any(map(_needs_docker, demands)), tuple(sorted(filter(NAMESPACE.fullmatch, namespaces)))
+    clients = _with_places(declared.clients, demands) or {"dc1": DeclaredClient(drivers=("exec", "raw_exec"))}
+    for name, client in clients.items():
+        clients[name] = _with_permissions(client, demands, nomad_version, is_new=name not in declared.clients)
+    namespaces = {job.get("Namespace") or "default" for job in jobs} - {"default", *declared.namespaces}
+    priorities = [job["Priority"] for job in possible if job.get("Priority") in PRIORITIES]
+    return replace(
+        declared,
+        clients=clients,
+        docker=declared.docker or any(map(_needs_docker, demands)),
+        namespaces=(*declared.namespaces, *sorted(filter(NAMESPACE.fullmatch, namespaces))),
+        memory_oversubscription=declared.memory_oversubscription or any(map(_oversubscribes, possible)),
+        job_max_priority=max([declared.job_max_priority, *priorities]),
     )
 
 
-def misfit_of(job: Json, declared: DeclaredCluster) -> Misfit | None:
-    """Return None if each group of a job fits a client. The job must not be impossible."""
+def misfit_of(job: Json, declared: DeclaredCluster, nomad_version: str = "") -> Misfit | None:
+    """Return None if each group of a job fits a client, and may run wherever it fits. It must not be impossible."""
+    demands, mended = demands_of(job), declare([job], declared, nomad_version)
     missing: list[str] = []
-    top, clients, demands = [], dict(declared.clients), demands_of(job)
-    if not declared.docker and any(map(_needs_docker, demands)):
+    refused: list[str] = []
+    if mended.docker != declared.docker:
         missing.append("Docker and the CNI plugins")
-        top.append(toml_line("docker", True))
     if (namespace := job.get("Namespace") or "default") not in ("default", *declared.namespaces):
         missing.append(f"the namespace {namespace}")
-        top.append(toml_line("namespaces", [*declared.namespaces, namespace]))
     for demand in demands:
-        by_nearness = sorted(clients, key=lambda name: len(demand.missing_on(clients[name])))
-        if not (of_nearest := demand.missing_on(clients[by_nearness[0]])):
-            continue
+        of_nearest = min(map(demand.missing_on, declared.clients.values()), key=len)
         missing += of_nearest
-        extended = {name: client for name in by_nearness if (client := demand.added_to(clients[name]))}
-        name = next(iter(extended), None) or _free_name(_new_client(demand), clients)
-        clients[name] = extended.get(name) or _new_client(demand)
-    if not missing:
+        for name, client in declared.clients.items():
+            if not demand.missing_on(mended.clients[name]):
+                refused += [one.what for one in demand.permissions if one.is_refused_by(client, nomad_version)]
+    if mended.memory_oversubscription != declared.memory_oversubscription:
+        refused.append("memory oversubscription, without which Nomad ignores memory_max")
+    if mended.job_max_priority != declared.job_max_priority:
+        refused.append(f"the priority {mended.job_max_priority}")
+    if not (missing or refused):
         return None
+    lines = [*mended.top_lines(declared), *_changed_tables(declared.clients, mended.clients)]
     hint = next(filter(None, _near_misses(job, demands, declared)), "")
-    return Misfit(list(dict.fromkeys(missing)), [*top, *_changed_tables(declared.clients, clients)], hint)
+    return Misfit(list(dict.fromkeys(missing)), list(dict.fromkeys(refused)), lines, hint)
+
+
+@dataclass
+class _Table:
+    """A client that is being declared, and the demands that have to go on fitting it. A new one has no name yet."""
+
+    client: DeclaredClient
+    taken: list[Demand]
+    name: str = ""
+
+    def take(self, demand: Demand) -> bool:
+        """Extend the client for a demand, if that keeps the others on it."""
+        extended = demand.added_to(self.client)
+        if not (extended and all(_serves(extended, one) for one in (*self.taken, demand))):
+            return False
+        if self.name and _identity(extended) != _identity(self.client):  # that is another machine than the team's
+            return False
+        self.client, self.taken = extended, [*self.taken, demand]
+        return True
+
+
+def _with_places(declared: Mapping[str, DeclaredClient], demands: Sequence[Demand]) -> dict[str, DeclaredClient]:
+    """Extend the nearest declared client for each demand that fits none, or else share a new one."""
+    old = [
+        _Table(client, [demand for demand in demands if not demand.missing_on(client)], name)
+        for name, client in declared.items()
+    ]
+    new: list[_Table] = []
+    for demand in sorted(demands, key=_rank):
+        if all(map(demand.missing_on, declared.values())):
+            nearest = sorted(old, key=lambda table: len(demand.missing_on(table.client)))
+            if not any(table.take(demand) for table in (*nearest, *new)):
+                new.append(_Table(_new_client(demand), [demand]))
+    clients = {table.name: table.client for table in old}
+    for table in new:
+        clients[_free_name(table.client, clients)] = _with_room(table.client, table.taken, demands)
+    return clients
+
+
+def _with_permissions(
+    client: DeclaredClient, demands: Sequence[Demand], nomad_version: str, *, is_new: bool
+) -> DeclaredClient:
+    """The scheduler does not know what a client allows, so each one has to allow all that may be placed on it."""
+    granted = client
+    for demand in (demand for demand in demands if not demand.missing_on(client)):
+        if is_new or any(one.is_refused_by(client, nomad_version) for one in demand.permissions):
+            for permission in demand.permissions:
+                granted = permission.added_to(granted)
+    # A constraint may select it by what it allows now.
+    return client if granted == client else _with_permissions(granted, demands, nomad_version, is_new=is_new)
+
+
+def _identity(client: DeclaredClient) -> tuple[str, str, str]:
+    return client.node_class, client.name, client.hostname
+
+
+def _oversubscribes(job: Json) -> bool:
+    resources = [
+        task.get("Resources") or {} for group in job["TaskGroups"] if group["Count"] for task in group["Tasks"]
+    ]
+    return any(one.get("MemoryMaxMB") not in (None, 0, one.get("MemoryMB")) for one in resources)
 
 
 def _changed_tables(old: Mapping[str, DeclaredClient], new: Mapping[str, DeclaredClient]) -> Iterator[str]:
@@ -133,6 +209,7 @@ def _with_room(client: DeclaredClient, taken: Sequence[Demand], every: Sequence[
     """Give a client room for all that may be placed on it, and as much as the default for the next jobs."""
     spare, fitting = DeclaredClient(), [demand for demand in every if not demand.missing_on(client)]
     cpu = spare.cpu + sum(demand.cpu * demand.count for demand in fitting)
+    cpu += min(_ALL_CORES, _CORE * sum(demand.cores * demand.count for demand in fitting))
     memory = spare.memory + sum(demand.memory * demand.count for demand in fitting)
     alike = max((demand.count for demand in taken if demand.has_own_clients), default=1)
     return replace(

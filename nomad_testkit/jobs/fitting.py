@@ -10,6 +10,8 @@ from nomad_testkit.examples.declared import DRIVERS, DeclaredClient
 from nomad_testkit.examples.declared_hosts import AGENT_PORTS
 from nomad_testkit.jobs.demands import Needs, constraints_of
 from nomad_testkit.jobs.node_constraints import EQUAL, Constraint
+from nomad_testkit.jobs.permissions import Permission, permissions_of
+from nomad_testkit.jobs.task_configs import tasks_of
 
 Json = Mapping[str, Any]
 
@@ -21,13 +23,19 @@ _KEYS = {
     "${attr.unique.hostname}": "hostname",
 }
 """The key of a client's table that sets each attribute."""
+_SWITCHES = {
+    "${attr.driver.docker.privileged.enabled}": "docker_privileged",
+    "${attr.driver.docker.volumes.enabled}": "docker_volumes",
+}
+"""The same for those that are either true or absent."""
 _FIXED = {
     "${attr.kernel.name}": "linux",
     "${attr.os.name}": "debian",
     "${attr.cpu.arch}": "arm64" if platform.machine() in ("aarch64", "arm64") else "amd64",
-    "${attr.driver.docker.privileged.enabled}": None,
+    "${attr.kernel.arch}": "aarch64" if platform.machine() in ("aarch64", "arm64") else "x86_64",
+    "${attr.driver.docker.os_type}": "linux",
 }
-"""What every host of the test has, and None for what none has. Only Nomad knows the other attributes."""
+"""What every host of the test has. Only Nomad knows the other attributes."""
 _CPU, _MEMORY, _CORE = 100, 300, 2500
 """Nomad's defaults for a task, and the MHz of a core."""
 
@@ -40,6 +48,8 @@ class Demand:
     constraints: tuple[Constraint, ...]
     volumes: tuple[str, ...]
     host_networks: tuple[str, ...]
+    permissions: tuple[Permission, ...]
+    cores: int
     cpu: int
     memory: int
     count: int
@@ -52,7 +62,8 @@ class Demand:
     def of(cls, job: Json, group: Json) -> Demand:
         """Read one group of a parsed job, with or without the servers' defaults."""
         needs, count = Needs.parse(job, group), group["Count"]
-        needs = replace(needs, drivers=tuple(filter(None, needs.drivers)))  # Nomad rejects a task without one
+        drivers = {task["Driver"] for task in tasks_of(group) if task.get("Driver")}  # Nomad rejects a task without one
+        needs = replace(needs, drivers=tuple(sorted(drivers)))
         constraints = tuple(map(Constraint.parse, constraints_of(job, group)))
         resources = [task.get("Resources") or {} for task in group["Tasks"]]
         networks = [network for owner in (group, *resources) for network in owner.get("Networks") or ()]
@@ -65,6 +76,8 @@ class Demand:
             constraints=tuple(one for one in constraints if _is_declarable(one)),
             volumes=tuple(_host_volumes(group)),
             host_networks=tuple(sorted(name for name in names if "${" not in name)),
+            permissions=permissions_of(group),
+            cores=sum(one.get("Cores") or 0 for one in resources),
             cpu=sum((one.get("Cores") or 0) * _CORE or one.get("CPU") or _CPU for one in resources),
             memory=sum(one.get("MemoryMB") or _MEMORY for one in resources),
             count=1 if job["Type"] in ("system", "sysbatch") else count,
@@ -103,14 +116,14 @@ class Demand:
             cpu=max(client.cpu, self.cpu),
             memory=max(client.memory, self.memory),
         )
-        for one in sorted(self.constraints, key=lambda one: one.operator not in EQUAL):
-            if _value(client, one.attribute) is None and not one.holds_for(None) and (value := one.example()):
-                client = _having(client, one.attribute, value)
+        for attribute in dict.fromkeys(one.attribute for one in self.constraints if not one.holds_for(None)):
+            if _value(client, attribute) is None and (value := self._example_of(attribute)):
+                client = _having(client, attribute, value)
         return None if self.missing_on(client) or client.fault() else client
 
     def new_client(self) -> DeclaredClient | None:
         """Return the least client that it fits; None if none was found."""
-        examples = [one.example() or "" for one in self.constraints]
+        examples = [value for one in self.constraints for value in one.examples()]
         datacenters = ["dc1" if glob == "*" else glob.replace("*", "1") for glob in self.needs.datacenters]
         for pool in ("default", *examples) if self.needs.pool == "all" else (self.needs.pool,):
             for datacenter in (*datacenters, *examples):
@@ -118,10 +131,24 @@ class Demand:
                     return client
         return None
 
+    def _example_of(self, attribute: str) -> str | None:
+        """Return a value that meets all constraints on an attribute; None if none was found."""
+        own = [one for one in self.constraints if one.attribute == attribute]
+        values = [value for one in own for value in one.examples()]
+        joined = ",".join(one.examples()[0] for one in own if one.operator.startswith("set_") and one.examples())
+        return next((value for value in (*values, joined) if all(one.holds_for(value) for one in own)), None)
+
 
 def demands_of(job: Json) -> list[Demand]:
     """List the demand of each group that has allocations."""
     return [Demand.of(job, group) for group in job["TaskGroups"] if group["Count"] and group["Tasks"]]
+
+
+def constraints_left_to_nomad(job: Json) -> list[Constraint]:
+    """List the constraints on attributes that are neither declared nor known before a host has booted."""
+    every = [Constraint.parse(block) for group in job["TaskGroups"] for block in constraints_of(job, group)]
+    known = {*_FIXED, *_KEYS, *_SWITCHES, *(f"${{attr.driver.{name}}}" for name in DRIVERS)}
+    return [one for one in dict.fromkeys(every) if one.attribute.startswith("${attr.") and one.attribute not in known]
 
 
 def _host_volumes(group: Json) -> Iterator[str]:
@@ -148,7 +175,7 @@ def _missing_features(needs: Needs, group: Json, resources: list[Json], static: 
 def _unmet_attributes(constraints: tuple[Constraint, ...]) -> Iterator[str]:
     for one in constraints:
         if one.attribute in _FIXED and not one.holds_for(_FIXED[one.attribute]):
-            yield f"the test's hosts do not meet {one}: they have {_FIXED[one.attribute] or 'no such value'}"
+            yield f"the test's hosts do not meet {one}: they have {_FIXED[one.attribute]}"
         elif ".unique." in one.attribute and one.operator in EQUAL and one.attribute not in _KEYS:
             yield f"{one} names one machine by a value that cannot be declared"
 
@@ -156,7 +183,7 @@ def _unmet_attributes(constraints: tuple[Constraint, ...]) -> Iterator[str]:
 def _is_declarable(constraint: Constraint) -> bool:
     attribute = constraint.attribute
     is_own_meta = attribute.startswith("${meta.") and not attribute.startswith("${meta.connect.")
-    return (is_own_meta or attribute in _KEYS) and "${" not in constraint.value
+    return (is_own_meta or attribute in _KEYS or attribute in _SWITCHES) and "${" not in constraint.value
 
 
 def _meta_key(attribute: str) -> str:
@@ -164,15 +191,21 @@ def _meta_key(attribute: str) -> str:
 
 
 def _value(client: DeclaredClient, attribute: str) -> str | None:
+    if attribute in _SWITCHES:
+        return "true" if getattr(client, _SWITCHES[attribute]) else None
     if attribute in _KEYS:
         return getattr(client, _KEYS[attribute]) or None
     return client.meta.get(_meta_key(attribute))
 
 
 def _having(client: DeclaredClient, attribute: str, value: str) -> DeclaredClient:
-    if attribute not in _KEYS:
-        return replace(client, meta={**client.meta, _meta_key(attribute): value})
-    changes: dict[str, Any] = {_KEYS[attribute]: value}
+    changes: dict[str, Any]
+    if attribute in _SWITCHES:
+        changes = {_SWITCHES[attribute]: True}
+    elif attribute in _KEYS:
+        changes = {_KEYS[attribute]: value}
+    else:
+        changes = {"meta": {**client.meta, _meta_key(attribute): value}}
     return replace(client, **changes)
 
 

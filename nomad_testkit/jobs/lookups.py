@@ -85,7 +85,7 @@ def _lookups(spec: Json) -> Iterator[Service]:
         texts = [re.sub(r"\\[nt]", " ", settings)]
         for template in task.get("Templates") or ():
             texts.append(_COMMENT.sub("", template.get("EmbeddedTmpl") or ""))
-            for function, tag, name in _SERVICE_CALL.findall(_actions(template)):
+            for function, tag, name in _SERVICE_CALL.findall(actions_of(template)):
                 yield Service(name, registries[function], tag)
         for tag, name, kind in _SERVICE_NAME.findall(" ".join(texts)):
             if tag.startswith("_") and name.startswith("_"):  # the form of RFC 2782
@@ -121,7 +121,7 @@ def restarts_with_services(group: Json) -> bool:
     """Return whether a task of a group is restarted whenever a service that its template lists moves."""
     templates = [template for task in group["Tasks"] for template in task.get("Templates") or ()]
     restarting = [one for one in templates if (one.get("ChangeMode") or "restart") == "restart" and not one.get("Once")]
-    return any(re.search(r"\b(service|nomadService|connect)\s", _actions(one)) for one in restarting)
+    return any(re.search(r"\b(service|nomadService|connect)\s", actions_of(one)) for one in restarting)
 
 
 def node_facts(spec: Json, group: Json) -> set[str]:
@@ -234,10 +234,10 @@ def _tasks(spec: Json) -> Iterator[Json]:
 
 
 def _all_actions(spec: Json) -> list[str]:
-    return [_actions(template) for task in _tasks(spec) for template in task.get("Templates") or ()]
+    return [actions_of(template) for task in _tasks(spec) for template in task.get("Templates") or ()]
 
 
-def _actions(template: Json) -> str:
+def actions_of(template: Json) -> str:
     """Return a template without its plain text and its comments, with the usual delimiters."""
     text = template.get("EmbeddedTmpl") or ""
     if (left := template.get("LeftDelim") or "{{") != "{{":

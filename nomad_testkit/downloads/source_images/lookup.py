@@ -120,7 +120,7 @@ class Lookup:
         >>> Lookup(names=("*amzn2-ami-hvm-*-x86_64-gp?",)).example_name()
         'amzn2-ami-hvm-0-x86_64-gp0'
         """
-        parts = [_regex_example(regex) for regex in self.regexes]
+        parts = [regex_example(regex) for regex in self.regexes]
         wholes = [_filled(pattern, part) for pattern in self.names for part in ("0", *parts)]
         return next((name for name in (*wholes, *parts) if name and self.accepts_name(name)), "")
 
@@ -154,7 +154,7 @@ def _filled(pattern: str, text: str) -> str:
     return _WILDCARD.sub(lambda token: {"*": text, "?": "0"}.get(token[0], token[0][-1]), trimmed)
 
 
-def _regex_example(regex: str) -> str:
+def regex_example(regex: str) -> str:
     """Guess a text that a pattern matches: the first of all alternatives, and the fewest repetitions."""
     text = re.sub(r"^\(\?[a-z]+\)", "", regex)
     atom = re.compile(r"(\\.|\[(?:\\.|[^]])+\]|[^\\[])(?:([*?+])\??|\{(\d{1,2})(?:,\d*)?\})?")
@@ -166,7 +166,7 @@ def _regex_example(regex: str) -> str:
         token, count = found[1], 0 if found[2] in ("*", "?") else int(found[3] or 1)
         if token in ("^", "$"):
             return ""
-        fitting = (one for one in (token[-1], *"0aA- ") if regex_matches(f"^{token}$", one))
+        fitting = (one for one in (token[-1], *"0aA- ", *token) if regex_matches(f"^{token}$", one))
         return ("0" if token in (r"\w", r"\S") else next(fitting, "")) * count
 
     return atom.sub(example, text.partition("|")[0])

@@ -1,14 +1,22 @@
-"""Whether a project's jobs fit the cluster that it has declared."""
+"""Whether a project's jobs fit the cluster that it has declared, and which of them a night skips."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from nomad_testkit.errors import UsageError
+from nomad_testkit.examples.declared import DeclaredCluster
+from nomad_testkit.examples.declared_text import lines_to_append, replacing_lines
 from nomad_testkit.examples.folders import FILE
 from nomad_testkit.examples.settings import chosen_example
-from nomad_testkit.jobs.declaring import misfit_of, why_impossible
-from nomad_testkit.jobs.files import Json
-from nomad_testkit.jobs.search import job_configurations
+from nomad_testkit.jobs.declaring import declare, misfit_of, why_impossible
+from nomad_testkit.jobs.files import Json, read_source
+from nomad_testkit.jobs.fitting import constraints_left_to_nomad
+from nomad_testkit.jobs.host_limits import HostCeilings, embedded_limits
+from nomad_testkit.jobs.lookups import data_read_by
+from nomad_testkit.jobs.search import files_among, job_configurations
+from nomad_testkit.jobs.specifications import specifications
+from nomad_testkit.jobs.templates import TERRAFORM, template_kind, unrendered
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review, safe
 from nomad_testkit.onboarding.repository.parsed_jobs import find_nomad, parsed_jobs
 from nomad_testkit.settings import Settings
@@ -19,7 +27,7 @@ _PREAMBLE = re.compile(r"Error getting job struct:\s+Error parsing job file from
 
 
 def check_declared_cluster(review: Review, settings: Settings) -> None:
-    """List each job that fits no client, with the lines that would declare one, or with why none can."""
+    """List each job that a night skips or cannot run, with the lines that would make all others fit."""
     if not (settings.example and settings.jobs and Path(settings.example, FILE).is_file()):
         return
     example = chosen_example(settings, "")
@@ -33,35 +41,128 @@ def check_declared_cluster(review: Review, settings: Settings) -> None:
         )
         review.add("job-parser", f"{place} may not fit the jobs, which only Nomad can read: {nomad}", remedy)
         return
-    fitting, skipped, every = 0, [], list(parsed_jobs(nomad, settings))
-    for file, job in every:
-        if isinstance(job, str):
-            why = cut_end(" ".join(_PREAMBLE.sub("", job.removeprefix(f"{file}: ")).split()), _WIDTH)
-            review.note(f"nothing is declared for {review.path(file)}: {why}")
-        elif impossible := why_impossible(job):
-            skipped.append(f"\n- {review.path(file)}: {'; '.join(impossible)}")
-        elif misfit := misfit_of(job, example.declared):
-            remedy = Remedy(f"correct the job; or, if your cluster has that, set in {safe(place)}", misfit.lines)
-            review.add("job-misfit", f"{review.path(file)}: {misfit}", remedy)
-        else:
-            fitting += 1
+    every = dict(parsed_jobs(nomad, settings))
+    jobs = {file: job for file, job in every.items() if not isinstance(job, str)}
+    rendering = [folder for path in settings.jobs for folder in job_configurations(path.absolute())]
+    skipped = _check_unparsed(review, {file: job for file, job in every.items() if isinstance(job, str)}, rendering)
+    skipped |= {file: "; ".join(why) for file, job in jobs.items() if (why := _why_skipped(job, settings))}
+    misfits = _check_fit(review, example.file, example.declared, jobs, settings.nomad_version)
+    runnable = {file: job for file, job in jobs.items() if file not in skipped}
+    fitting = len(runnable.keys() - misfits)
     review.validated.append(f"{fitting} of {counted(len(every), 'job file')} fit the clients of {place}")
     if skipped:
-        what = f"a night skips {counted(len(skipped), 'job')} that no client of a test can take:{''.join(skipped)}"
+        what = f"a night skips {counted(len(skipped), 'job')} that a test cannot run:{_listed(review, skipped)}"
         review.add("job-needs", what, Remedy("accept them after the first night, with `nomad-testkit accept --all`"))
-    _check_artifacts(review, settings, {file: job for file, job in every if not isinstance(job, str)})
-    for folder in (folder for path in settings.jobs for folder in job_configurations(path.absolute())):
-        review.note(f"nothing is declared for the jobs that the Terraform in {review.path(folder)} renders")
+    _note_doubts(review, example.declared, runnable)
+    without_inputs = _check_artifacts(review, settings, runnable) | _without_data(review, settings, runnable)
+    _check_any_runs(review, rendering, can_run=bool(runnable.keys() - without_inputs))
 
 
-def _check_artifacts(review: Review, settings: Settings, jobs: Mapping[Path, Json]) -> None:
+def _check_unparsed(review: Review, errors: Mapping[Path, str], rendering: Sequence[Path]) -> dict[Path, str]:
+    """Add the files that fail a night, and return why it skips each template."""
+    templates, invalid = {}, {}
+    for file, error in errors.items():
+        try:
+            source = read_source(file)
+            if not (kind := unrendered(source.text, file) or template_kind(source.text, file)):
+                source.json()
+        except UsageError:  # the check of the jobs lists it
+            continue
+        if kind:
+            if kind != TERRAFORM or not any(map(file.absolute().is_relative_to, rendering)):
+                templates[file] = f"it is a template of {kind}"
+        elif "Unset variable" in error:  # the check of the jobs lists these
+            review.note("nothing is declared for jobs with unset variables; run `init` again once these have values")
+        else:
+            invalid[file] = cut_end(" ".join(_PREAMBLE.sub("", error.removeprefix(f"{file}: ")).split()), _WIDTH)
+    if invalid:
+        what = f"a night fails {counted(len(invalid), 'job file')} that Nomad cannot parse:{_listed(review, invalid)}"
+        review.add("job-invalid", what, Remedy("correct them, or name only the others in nomad_jobs"))
+    return templates
+
+
+def _why_skipped(job: Json, settings: Settings) -> list[str]:
+    why = why_impossible(job)
+    if settings.target == "embedded":
+        why += embedded_limits(job, HostCeilings.of_this_machine())
+    if job["TaskGroups"] and not any(group["Count"] for group in job["TaskGroups"]):
+        why.append("its count is 0")
+    if (job.get("Periodic") or {}).get("Enabled") is False:
+        why.append("its periodic block is disabled")
+    if job.get("Multiregion"):
+        why.append("multiregion needs Nomad Enterprise")
+    return why
+
+
+def _check_fit(
+    review: Review, file: Path, declared: DeclaredCluster, jobs: Mapping[Path, Json], nomad_version: str
+) -> set[Path]:
+    """Add one obstacle for all jobs that do not fit, and return these. The file is the team's to change."""
+    possible = {path: job for path, job in jobs.items() if not why_impossible(job)}
+    misfits = {
+        path: str(misfit) for path, job in possible.items() if (misfit := misfit_of(job, declared, nomad_version))
+    }
+    if not misfits:
+        return set()
+    text, place = file.read_text(encoding="utf-8-sig"), safe(review.path(file))
+    mended = declare(list(jobs.values()), declared, nomad_version)
+    if mended == declared:  # such as a namespace with an invalid name
+        remedy = Remedy("correct the jobs")
+    elif lines := lines_to_append(text, declared, mended):
+        remedy = Remedy(f"correct the jobs; or, if your cluster has that, append to {place}", lines)
+    else:
+        action = f"correct the jobs; or, if your cluster has that, replace all of {place} with these lines"
+        remedy = Remedy(f"{action}, which only add to it", replacing_lines(text, declared, mended))
+    what = f"{place} is missing something for {counted(len(misfits), 'job')}:{_listed(review, misfits)}"
+    review.add("job-misfit", what, remedy)
+    return set(misfits)
+
+
+def _note_doubts(review: Review, declared: DeclaredCluster, jobs: Mapping[Path, Json]) -> None:
+    if any(client.host_paths for client in declared.clients.values()):
+        review.note("the host_paths are empty directories, so a job that needs files of production in one fails")
+    for file, job in jobs.items():
+        if constraints := constraints_left_to_nomad(job):
+            listed = " and ".join(map(str, constraints))
+            review.note(f"a night skips {review.path(file)} unless the test's hosts meet {listed}")
+
+
+def _check_artifacts(review: Review, settings: Settings, jobs: Mapping[Path, Json]) -> set[Path]:
     """Whether jobs may reach the internet is the team's decision: they would do their real work there."""
     files = [
-        review.path(file)
+        file
         for file, job in jobs.items()
         if any(task.get("Artifacts") for group in job["TaskGroups"] for task in group["Tasks"])
     ]
-    if files and settings.target == "embedded" and not settings.egress:
-        what = f"a night skips {counted(len(files), 'job')} with artifacts to download: {', '.join(files)}"
-        action = "if none of your jobs can do harm from a test, let all of them reach the internet; {}"
-        review.add("job-needs", what, review.setting("nomad_egress", "true", action=action))
+    if not files or settings.target != "embedded" or settings.egress:
+        return set()
+    what = (
+        f"a night skips {counted(len(files), 'job')} with artifacts to download: {', '.join(map(review.path, files))}"
+    )
+    action = "if none of your jobs can do harm from a test, let all of them reach the internet; {}"
+    review.add("job-needs", what, review.setting("nomad_egress", "true", action=action))
+    return set(files)
+
+
+def _without_data(review: Review, settings: Settings, jobs: Mapping[Path, Json]) -> set[Path]:
+    """Return the jobs whose templates wait for data, which the check of the jobs has listed."""
+    if settings.job_pre_script or all(obstacle.kind != "job-data" for obstacle in review.obstacles):
+        return set()
+    provided = {(one.namespace, one.name) for one in specifications(files_among(settings.jobs)) if one.items}
+    return {file for file, job in jobs.items() if {(one.namespace, one.path) for one in data_read_by(job)} - provided}
+
+
+def _check_any_runs(review: Review, rendering: Sequence[Path], *, can_run: bool) -> None:
+    for folder in rendering:
+        review.note(f"nothing is declared for the jobs that the Terraform in {review.path(folder)} renders")
+    if can_run:
+        return
+    if rendering:
+        review.unvalidated.append("no job can run but those that Terraform renders, which only a night reads")
+        return
+    remedy = Remedy("provide what at least one job needs, or add a job that a test can run to nomad_jobs")
+    review.add("no-job", "no job can run, so a night would test nothing and fail", remedy)
+
+
+def _listed(review: Review, reasons: Mapping[Path, str]) -> str:
+    return "".join(f"\n- {review.path(file)}: {why}" for file, why in reasons.items())

@@ -1,12 +1,16 @@
-"""Fail jobs whose driver does not exist and, on a declared cluster, those that fit no client."""
+"""Fail jobs whose driver does not exist and, on a declared cluster, those that need what is not declared."""
 
 import os
 from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from nomad_testkit.errors import AgentApiError, did_you_mean
+from nomad_testkit.examples.declared import DeclaredCluster
 from nomad_testkit.examples.example import Example
-from nomad_testkit.jobs.declaring import misfit_of, why_impossible
+from nomad_testkit.jobs.declaring import Misfit, misfit_of, why_impossible
+from nomad_testkit.jobs.host_limits import missing_software
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, Outcome
 lazy from nomad_testkit.cluster.cluster import Cluster
@@ -41,24 +45,52 @@ def declared_example(cluster: Cluster) -> Example | None:
 
 
 def judge_fit(cluster: Cluster, job: Json) -> Outcome | None:
-    """Return the outcome of a job that fits no client of a declared cluster; None for any other job or cluster."""
+    """Return the outcome of a job that a declared cluster cannot run; None for any other job or cluster.
+
+    Raises AgentApiError.
+    """
     example = declared_example(cluster)
     if example is None or example.declared is None:
         return None
-    impossible = why_impossible(job)
-    misfit = None if impossible else misfit_of(job, example.declared)
-    try:
-        # The pre-script or a specification may have provided what the file does not declare.
-        if not (impossible or misfit) or _is_placed(cluster, job):
-            return None
-    except AgentApiError:  # as for an unknown namespace or node pool
-        if impossible:  # its submission shows whether it is invalid too
-            return None
+    if impossible := why_impossible(job):
+        return _judge_impossible(cluster, job, impossible)
+    misfit = _misfit_on(cluster, job, example.declared)
     if misfit is None:
-        return Outcome(NOT_JUDGED, "; ".join(impossible))
-    action = f"Correct the job. Or, if your cluster has that, set in {os.path.relpath(example.file)}:"
-    failures = tuple(value_of(f"no declared client has {one}", with_numbers=True) for one in misfit.missing)
-    return Outcome(FAILS, str(misfit), failures=failures, remedy="\n".join([action, *misfit.lines]))
+        return None
+    failures = [
+        *(f"no declared client has {one}" for one in misfit.missing),
+        *(f"it is not declared: {one}" for one in misfit.refused),
+    ]
+    place = os.path.relpath(example.file)
+    if misfit.lines and not misfit.lines[0].startswith("["):
+        place += ", starting above its first table"
+    remedy = "\n".join([f"Correct the job. Or, if your cluster has that, set in {place}:", *misfit.lines])
+    values = tuple(value_of(failure, with_numbers=True) for failure in failures)
+    return Outcome(FAILS, str(misfit), failures=values, remedy=remedy)
+
+
+def _judge_impossible(cluster: Cluster, job: Json, impossible: list[str]) -> Outcome | None:
+    try:
+        is_placed = _is_placed(cluster, job)
+    except AgentApiError:  # its submission shows whether it is invalid too
+        return None
+    why = missing_software(job) if is_placed else impossible
+    return Outcome(NOT_JUDGED, "; ".join(why)) if why else None
+
+
+def _misfit_on(cluster: Cluster, job: Json, declared: DeclaredCluster) -> Misfit | None:
+    """The pre-script or a specification may have provided what the file does not declare."""
+    misfit = misfit_of(job, declared)
+    if misfit and misfit.refused:
+        scheduler = cluster.nomad.get("/v1/operator/scheduler/configuration")["SchedulerConfig"]
+        if scheduler["MemoryOversubscriptionEnabled"]:
+            declared = replace(declared, memory_oversubscription=True)
+        misfit = misfit_of(job, declared, cluster.nomad.version())
+    if misfit and misfit.missing:
+        with suppress(AgentApiError):  # as for an unknown namespace or node pool
+            if _is_placed(cluster, job):
+                return replace(misfit, missing=()) if misfit.refused else None
+    return misfit
 
 
 def _is_placed(cluster: Cluster, job: Json) -> bool:

@@ -34,6 +34,20 @@ def misfitting_jobs() -> Cases:
     yield concluded("its registry does not have its tag", unknown, FAILS, "does not have the image")
 
 
+def undeclared_permissions() -> Cases:
+    def judged(*capabilities: str) -> Outcome | None:
+        declared = DeclaredCluster({"home": DeclaredClient(drivers=("docker",), docker_caps=capabilities)}, docker=True)
+        cluster = stub(example=replace(Example.load("nomad-consul-colocated-cluster"), declared=declared))
+        cluster.nomad.get.return_value = {"SchedulerConfig": {"MemoryOversubscriptionEnabled": False}}
+        task = TASK | {"Config": {"cap_add": ["net_admin"]}}
+        return misfits.judge_fit(cluster, JOB | {"TaskGroups": [{"Name": "web", "Count": 1, "Tasks": [task]}]})
+
+    assert judged("net_admin") is None
+    refused = judged()
+    assert refused is not None
+    yield concluded("no client allows its capability", refused, FAILS, "it needs what is not declared")
+
+
 def unknown_drivers() -> Cases:
     cluster = stub(**{"nomad.nodes.return_value": [{"Drivers": {"exec": {}, "own-plugin": {}}}]})
 

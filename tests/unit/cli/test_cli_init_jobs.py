@@ -65,7 +65,7 @@ def test_a_later_init_writes_nothing_and_prints_what_a_new_job_is_missing():
     again = init(job("batch", "raw_exec"))
     (obstacle,) = again["obstacles"]
     assert (again["files"], obstacle["kind"]) == ([], "job-misfit")
-    assert obstacle["remedies"][0]["lines"] == ["[clients.dc1]", 'drivers = ["docker", "raw_exec"]']
+    assert 'drivers = ["docker", "raw_exec"]' in obstacle["remedies"][0]["lines"]
 
 
 def test_what_it_cannot_provide_is_listed_and_stops_no_night():

@@ -7,14 +7,23 @@ import pytest
 
 from nomad_testkit.examples.declared import DeclaredCluster
 from nomad_testkit.jobs.declaring import declare, misfit_of, why_impossible
+from nomad_testkit.jobs.host_limits import HostCeilings, embedded_limits
 from nomad_testkit.jobs.node_constraints import Constraint
 
 
-def job(*constraints, driver="exec", resources=None, group=None, **fields):
-    task = {"Name": "t", "Driver": driver, "Resources": resources}
+def job(*constraints, driver="exec", resources=None, group=None, task=None, **fields):
+    task = {"Name": "t", "Driver": driver, "Resources": resources, **(task or {})}
     blocks = [dict(zip(("LTarget", "Operand", "RTarget"), one.split(" ", 2), strict=False)) for one in constraints]
     groups = [{"Name": "g", "Count": 1, "Tasks": [task], **(group or {})}]
     return {"ID": "j", "Type": "service", "Datacenters": ["*"], "Constraints": blocks, "TaskGroups": groups, **fields}
+
+
+def container(*constraints, **config):
+    return job(*constraints, driver="docker", task={"Config": config})
+
+
+def template(text="", **keys):
+    return job(task={"Templates": [{"EmbeddedTmpl": text, **keys}]})
 
 
 def volume(source, **more):
@@ -49,7 +58,24 @@ NEEDS = {
     'host_networks = ["inner"]': job(group=port(80, "inner")),
     'namespaces = ["ops"]': job(Namespace="ops"),
     "memory = 54272": job(resources={"MemoryMB": 50000}),
-    "cpu = 24000": job(resources={"Cores": 8}),
+    "cpu = 44000": job(resources={"Cores": 8}),
+    'name = "worker-0"': job("${node.unique.name} regexp worker-[0-9]"),
+    'meta = { release = "1.2.1" }': job("${meta.release} version > 1.2"),
+    'meta = { size = "5" }': job("${meta.size} is_set", "${meta.size} > 4.5"),
+    'meta = { has = "a,b" }': job("${meta.has} set_contains a", "${meta.has} set_contains b"),
+    'drivers = ["docker", "exec"]': job(group={"Services": [{"Connect": {"SidecarService": {}}}]}),
+    "docker_volumes = true": container(volumes=["/etc/ssl:/ssl:ro"]),
+    'host_paths = ["/srv/a"]': container(mount=[{"type": "bind", "source": "/srv/a/"}]),
+    "docker_privileged = true": container(privileged=True),
+    'docker_caps = ["net_admin"]': container(cap_add=["CAP_NET_ADMIN", "chown"]),
+    'docker_modes = ["pid=host", "ipc=container:a-*"]': container(pid_mode="host", ipc_mode="container:a-${NOMAD_X}"),
+    'docker_networks = ["web"]': container(network_mode="web"),
+    'exec_caps = ["net_raw"]': job(task={"Config": {"cap_add": ["net_raw"]}}),
+    "exec_root = true": job(task={"User": "root"}),
+    'template_functions = ["writeToFile"]': template('[[ "a" | writeToFile "b" ]]', LeftDelim="[[", RightDelim="]]"),
+    "template_host_files = true": template(SourcePath="/etc/hosts"),
+    "memory_oversubscription = true": job(resources={"MemoryMB": 64, "MemoryMaxMB": 512}),
+    "job_max_priority = 150": job(Priority=150),
 }
 
 
@@ -74,9 +100,81 @@ def test_the_lines_of_a_remedy_make_the_job_fit(line):
     assert (misfit_of(NEEDS[line], mended), misfit_of(job(), mended)) == (None, None)
 
 
-def test_all_needs_fit_one_cluster():
-    declared = read(declare(list(NEEDS.values())).lines())
+@pytest.mark.parametrize("earlier", [None, declare([job(), job("${node.class} = edge", driver="docker")])])
+def test_all_needs_fit_one_cluster(earlier):
+    declared = read(declare(list(NEEDS.values()), earlier).lines())
     assert [line for line, one in NEEDS.items() if misfit_of(one, declared)] == []
+    assert declare(list(NEEDS.values()), declared) == declared
+
+
+@pytest.mark.parametrize(
+    ("one", "keys"),
+    [
+        (container(volumes=["local/a:/a", "named:/b", "../alloc/data:/c", "${NOMAD_JOB_NAME}:/d"]), ""),
+        (container(mount=[{"type": "tmpfs"}, {"type": "bind", "source": "local"}]), ""),
+        (container(cap_add=["chown", "net_admn"], network_mode="host", privileged=False), ""),
+        (container(network_mode="container:a", volumes=7, mount="x", cap_add=[[]]), ""),
+        (job(driver="docker", task={"User": "root", "Env": {"D": "local"}, "Config": {"volumes": ["${D}:/d"]}}), ""),
+        (job(task={"Config": {"pid_mode": "host"}}), ""),
+        (job(resources={"MemoryMB": 64, "MemoryMaxMB": 64}, Priority=100), ""),
+        (template('plugin {{ key "plugin" }} {{ .plugin }} {{ file "local/a" }} {{/* plugin */}}'), ""),
+        (template('{{ file "/etc/hosts" }}'), "template_host_files"),
+        (container(volumes=["../../a:/a"]), "docker_volumes"),
+        (container(volumes=["${NOMAD_TASK_DIR}:/a"]), "docker_volumes"),
+        (container(volumes=["${meta.data}/a:/a"]), "docker_volumes"),
+        (container(volumes=["/var/run/docker.sock:/s", "/:/host", "/etc/app.conf:/c"]), "docker_volumes"),
+        (container(volumes=["/srv/a:/a"]), "host_paths docker_volumes"),
+        (container(mounts=[{"source": "named"}]), "docker_volumes"),
+        (container(volume_driver="local"), "docker_volumes"),
+        (container("${attr.driver.docker.volumes.enabled} = true"), "docker_volumes"),
+    ],
+)
+def test_only_what_a_default_refuses_is_declared(one, keys):
+    written = [line.partition(" = ")[0] for line in declare([one]).lines() if " = " in line]
+    assert [key for key in written if key not in ("docker", "drivers", "cpu", "memory")] == keys.split()
+
+
+@pytest.mark.parametrize(
+    ("keys", "one", "version", "fits"),
+    [
+        ("docker_volumes = true", container(volumes=["/srv/new:/a"]), "", True),  # Docker creates it
+        ("docker_volumes = true", container(mount=[{"type": "bind", "source": "/srv/new"}]), "", False),
+        ('docker_caps = ["all"]', container(cap_add=["net_admin"]), "", True),
+        ('exec_caps = ["net_admin"]', container(cap_add=["net_admin"]), "", False),
+        ("", container(pid_mode="host"), "1.11.3+ent", True),
+        ("", container(pid_mode="host"), "2.0.4", False),
+        ("docker_privileged = true", container(pid_mode="host"), "2.0.4", True),
+    ],
+)
+def test_a_job_fails_only_where_nomad_would_refuse_it(keys, one, version, fits):
+    assert (misfit_of(one, read(["[clients.a]", 'drivers = ["docker"]', keys]), version) is None) == fits
+
+
+def test_each_client_that_may_get_a_job_has_to_allow_it():
+    tables = ("[clients.a]\ndocker_volumes = true", '[clients.b]\nnode_class = "b"', '[clients.c]\nnode_pool = "c"')
+    misfit = misfit_of(NEEDS["docker_volumes = true"], read(f'{table}\ndrivers = ["docker"]' for table in tables))
+    assert misfit
+    assert misfit.lines == ["[clients.b]", "docker_volumes = true"]
+
+
+@pytest.mark.parametrize(
+    ("one", "why"),
+    [
+        (container(privileged="true"), "privileged containers"),
+        (container(cap_add=["SYS_TIME", "net_admin"]), "the capability sys_time"),
+        (container(devices=[{"host_path": "/dev/dri"}, {"host_path": "/dev/net/tun"}]), "the device /dev/dri"),
+        (container(ulimit=[{"nofile": "1024:1048576", "memlock": "64"}]), "nofile above 524288"),
+        (container(ulimit=[{"nofile": "1024", "memlock": "-1"}]), "memlock above 64"),
+        (container(storage_opt=[{"size": "1G"}]), "storage options"),
+        (job(driver="docker", task={"User": "1000:70000"}), "id above 65535"),
+        (job(task={"User": "root"}), "the user root"),
+        (job(resources={"Cores": 3}), "3 cores"),
+        (job(resources={"Cores": 2}), ""),
+    ],
+)
+def test_what_an_embedded_host_cannot_run_is_named(one, why):
+    found = embedded_limits(one, HostCeilings(processors=2, memlock=64))
+    assert (len(found), why in "".join(found)) == (bool(why), True)
 
 
 @pytest.mark.parametrize(
@@ -105,6 +203,10 @@ def test_jobs_share_clients_where_they_can(jobs, counts):
         (job(group={"Networks": [{"Mode": "cni/x"}]}), "do not have the network cni/x"),
         (job(group={"Volumes": {"v": {"Type": "csi", "Source": "ebs"}}}), "no CSI volume, such as ebs"),
         (job(resources={"Devices": [{"Name": "nvidia/gpu"}]}), "no device nvidia/gpu"),
+        (container(runtime="nvidia"), "the runtime nvidia"),
+        (container(logging=[{"type": "loki"}]), "the log driver loki"),
+        (container(mount=[{"volume_options": [{"driver_config": [{"name": "pxd"}]}]}]), "the volume driver pxd"),
+        (container(runtime="runc", logging=[{"type": "journald"}], volume_driver="local"), ""),
         (job(group=port(8500)), "listen on 8500 themselves"),
         (job("${attr.kernel.name} = windows"), "they have linux"),
         (job("${attr.unique.network.ip-address} = 10.0.0.1"), "names one machine"),
@@ -141,6 +243,9 @@ def test_a_near_miss_is_named(typo, meant):
         ("set_contains_any", "a,b", ["b"], ["c"]),
         ("<", "10", ["9"], ["10", "11"]),
         (">=", "b", ["b", "c"], ["a"]),
+        ("version", "> 1.2, != 1.9", ["1.10", "v1.2.1"], ["1.2.0", "1.9", "new", None]),
+        ("version", "~> 1.2", ["1.2", "1.9.1"], ["1.1", "2.0"]),
+        ("semver", "~> 1.2.3", ["1.2.4"], ["1.2.2", "1.3.0"]),
         ("regexp", "^a", ["ab"], ["ba"]),
     ],
 )
