@@ -15,8 +15,9 @@ from nomad_testkit.scenarios.jobs.rounds import Rounds, require_judged
 from nomad_testkit.scenarios.jobs.selection import concerned, left_out, with_needed
 from nomad_testkit.scenarios.jobs.sources import Change
 from nomad_testkit.scenarios.jobs.submission import Submission
+from nomad_testkit.suite.other_environments import in_other_environments, without_repeats
 from nomad_testkit.suite.own_jobs import all_jobs, job_options, provide_for
-from nomad_testkit.suite.reviewed_jobs import add_results_of_base, data_of_base, other_environments, with_changes
+from nomad_testkit.suite.reviewed_jobs import add_results_of_base, data_of_base, with_changes
 
 
 def judge_declared_jobs(request: pytest.FixtureRequest, cluster: Cluster, settings: Settings) -> None:
@@ -29,12 +30,13 @@ def judge_declared_jobs(request: pytest.FixtureRequest, cluster: Cluster, settin
     chosen = with_needed(concerned(every) if asked.may_leave_jobs else current, every)
     record = Path(asked.base.record) if asked.base and asked.base.record else None
 
-    of_others = other_environments(request, cluster, settings)
+    of_others = in_other_environments(request, cluster, settings)
     provide_for(request, cluster, chosen)
     options = replace(job_options(request, settings, jobs), left_out=left_out(chosen, every))
     if record:
         options = replace(options, unprovided_before=data_of_base(every))
-    rows = [*Rounds(cluster, chosen, settings.job_settle_time, options).run(), *of_others]
+    rows = Rounds(cluster, chosen, settings.job_settle_time, options).run()
+    rows += without_repeats(cluster, of_others, [row.event(cluster, "") for row in rows])
     if record and record.exists():
         add_results_of_base(cluster, record, every, rows)
 

@@ -1,7 +1,5 @@
 """The project's jobs in the session of a review's branch: each with its version on the base."""
 
-import logging
-import shlex
 from collections.abc import Sequence
 from contextlib import chdir
 from dataclasses import replace
@@ -15,7 +13,7 @@ from nomad_testkit.baseline.record import JOB_SPECS, SUITES, UNPROVIDED, Group, 
 from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.baseline.sources.jobs import job_sections
 from nomad_testkit.baseline.views.jobs import ADDRESS, FILE, is_edited, jobs_in
-from nomad_testkit.events import JobEvent, emit
+from nomad_testkit.events import JobEvent
 from nomad_testkit.jobs.lookups import data_named_by
 from nomad_testkit.plugin.baseline_hooks import baseline_of
 from nomad_testkit.plugin.night_request import BaseRequest, request_of
@@ -25,18 +23,14 @@ from nomad_testkit.results.of_events import of_job
 from nomad_testkit.results.result import JOB, NOT_JUDGED, Result
 from nomad_testkit.results.verdict import remembered
 from nomad_testkit.scenarios.jobs.base_versions import BaseJobs, with_base_versions
-from nomad_testkit.scenarios.jobs.misfits import declared_example
-from nomad_testkit.scenarios.jobs.rounds import Rounds
 from nomad_testkit.scenarios.jobs.rows import Row
-from nomad_testkit.scenarios.jobs.selection import checksums_of, concerned, left_out, with_needed
-from nomad_testkit.scenarios.jobs.sources import Change, JobFile, read_jobs, with_spec
+from nomad_testkit.scenarios.jobs.selection import checksums_of
+from nomad_testkit.scenarios.jobs.sources import Change, JobFile, with_spec
 from nomad_testkit.scenarios.jobs.submission import Submission
 from nomad_testkit.scenarios.jobs.unprovided import described_datum
 from nomad_testkit.scenarios.jobs.updates import UpdateRow
 from nomad_testkit.scenarios.jobs.view import job_view
-from nomad_testkit.suite.own_jobs import job_of_resource, job_options, provide_for
-
-logger = logging.getLogger(__name__)
+from nomad_testkit.suite.own_jobs import job_of_resource
 
 
 def with_changes(
@@ -80,55 +74,6 @@ def _with_earlier_resources(
         return replace(job, change=Change.EDITED, earlier=replace(earlier, folder=Path(base.folder)))
 
     return list(map(with_earlier, jobs))
-
-
-def other_environments(request: pytest.FixtureRequest, cluster: Cluster, settings: Settings) -> list[Row]:
-    """Update the jobs once more for each var file that the branch has edited, and that the settings do not name."""
-    __tracebackhide__ = True
-    base, rows = request_of(request.config).base, list[Row]()
-    for environment in base.environments if base and cluster.has("dedicated") else ():
-        assert base is not None
-        logger.info("jobs: testing the values of %s", environment.name)
-        jobs = read_jobs(cluster, settings.jobs, environment.var_files)
-        of_base = BaseJobs.of(base.folder, base.paths, environment.var_files_of_base)
-        jobs = with_base_versions(jobs, of_base, partial(with_spec, cluster))
-        every = [job.in_environment(environment.name) for job in jobs]
-        chosen = with_needed(concerned(every), every)
-        provide_for(request, cluster, chosen)
-        options = replace(job_options(request, settings, every), left_out=left_out(chosen, every))
-        found = Rounds(cluster, chosen, settings.job_settle_time, options).run()
-        rows += filter(_has_news, found)
-        if not settings.job_pre_script:  # which may have filled them
-            _empty_host_volumes(cluster)
-    return rows
-
-
-def failures_of_other_environments(
-    request: pytest.FixtureRequest, cluster: Cluster, settings: Settings
-) -> list[Result]:
-    """Report the rows of `other_environments`, and return their failures."""
-    __tracebackhide__ = True
-    events = [row.event(cluster, "") for row in other_environments(request, cluster, settings)]
-    for event in events:
-        emit(event)
-    return [result for event in events if event.failed for result in of_job(event)]
-
-
-def _has_news(row: Row) -> bool:
-    """Return whether a job has changed, or has worked until another one did."""
-    has_worked_on_base = isinstance(row, UpdateRow) and row.on_base is not None and row.on_base.after == "works"
-    return bool(row.submission.source and row.submission.source.change) or (has_worked_on_base and not row.has_worked)
-
-
-def _empty_host_volumes(cluster: Cluster) -> None:
-    """Remove what one environment has written to the declared volumes, since the next one has its own data."""
-    example = declared_example(cluster)
-    clients = example.declared.clients.values() if example and example.declared else ()
-    declared = {name for client in clients for name in client.host_volumes}
-    for host in cluster.nomad_clients if declared else ():
-        volumes = host.nomad.agent()["config"]["Client"].get("HostVolumes") or ()
-        if paths := [volume["Path"] for volume in volumes if volume["Name"] in declared]:
-            host.run(shlex.join(["find", *paths, "-mindepth", "1", "-delete"]), sudo=True)
 
 
 def record_of_base(cluster: Cluster, base: BaseRequest, jobs: Sequence[JobFile], branch: Record) -> Record:

@@ -51,13 +51,17 @@ from nomad_testkit.scenarios.jobs.verdicts import require_working
 from nomad_testkit.scenarios.sizes import missing_hosts
 from nomad_testkit.suite.declared_jobs import judge_declared_jobs
 from nomad_testkit.suite.late_failures import failing_at_end
+from nomad_testkit.suite.other_environments import in_other_environments, reported, without_repeats
 from nomad_testkit.suite.own_jobs import example_job_files, job_options, provided_jobs, wants_proof
-from nomad_testkit.suite.reviewed_jobs import failures_of_other_environments, with_changes
+from nomad_testkit.suite.reviewed_jobs import with_changes
 from nomad_testkit.targets import as_target
 from nomad_testkit.targets.aws.scaling_groups import scaling_groups
 from nomad_testkit.targets.base import group_of
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from nomad_testkit.events import JobEvent
     from nomad_testkit.examples.roles import AgentCounts
     from nomad_testkit.results.result import Result
 
@@ -183,14 +187,19 @@ def test_the_examples_jobs_run(
     # Otherwise the example's own job files only have to run, which saves the settling time.
     if own and (wants_proof(request, nomad_settings) or [job.file for job in own] != files):
         options = job_options(request, nomad_settings, own)
+        of_others = in_other_environments(request, nomad_cluster, nomad_settings)
+
+        def judge_the_rest(events: Sequence[JobEvent]) -> None:
+            results.extend(reported(nomad_cluster, without_repeats(nomad_cluster, of_others, events)))
+            results.extend(_balancers(request, nomad_cluster, Services(own, events)))
+
         with failing_at_end(request) as results:
-            results += failures_of_other_environments(request, nomad_cluster, nomad_settings)
             require_working(
                 nomad_cluster,
                 with_changes(request, nomad_cluster, nomad_settings, own),
                 settle=nomad_settings.job_settle_time,
                 options=options,
-                meanwhile=lambda events: results.extend(_balancers(request, nomad_cluster, Services(own, events))),
+                meanwhile=judge_the_rest,
                 kind=UpdatedJobs,
             )
         return

@@ -11,6 +11,7 @@ from nomad_testkit.nightly.output.objections import grouped, topic_of
 from nomad_testkit.nightly.output.remarks import accepted_causes
 from nomad_testkit.nightly.output.summary import ExampleSummary
 from nomad_testkit.nightly.verdict import left_jobs, left_suites
+from nomad_testkit.plugin.night_request import ENVIRONMENT_TESTED
 from nomad_testkit.redaction import redact
 from nomad_testkit.report.causes import quoted_briefly
 from nomad_testkit.report.closing import Remark, listed, of_example
@@ -39,6 +40,8 @@ def example_lines(example: ExampleRun, report: RunReport) -> Iterator[str]:
         yield f"left to the night: {', '.join(left)}, since {why}"
     if jobs := left_jobs(report):
         yield f"left to the night: {counted(len(jobs), 'job')} that the change does not concern: {listed(jobs, _WIDTH)}"
+    if others := [file for test in report.tests for name, file in test.properties if name == ENVIRONMENT_TESTED]:
+        yield f"also tested: the jobs with the values of {listed(others, _WIDTH)}"
     for row in (row for row in report.jobs if row.why_fresh):
         yield cut_end(f"not tested as an update: job {row.job}, since {row.why_fresh}", 3 * _WIDTH)
     if reused := reused_suites(example):
