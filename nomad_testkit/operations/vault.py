@@ -8,6 +8,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 lazy from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicNumbers
@@ -20,13 +21,15 @@ from nomad_testkit.cluster.cluster import Cluster
 from nomad_testkit.cluster.host import Host
 from nomad_testkit.downloads.agents.vault import get_vault
 from nomad_testkit.downloads.agents.versions import is_newer
-from nomad_testkit.errors import AgentApiError, UsageError
+from nomad_testkit.errors import AgentApiError, AgentSourceError, CacheError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.faults.agent_config import add_config, config_files
 from nomad_testkit.faults.repairs import Repairs
 from nomad_testkit.operations.drain import node_ids_of
 from nomad_testkit.operations.equipment import Equipper
 from nomad_testkit.operations.health import WITHIN, await_leader
+from nomad_testkit.results.of_errors import with_results
+from nomad_testkit.results.result import FAILED, STEP, Result
 from nomad_testkit.slips import with_block
 from nomad_testkit.wait import Deadline, Ok, Pending, pending_on, wait_until
 lazy from nomad_testkit.targets.embedded.vault_server import ADDRESS, VaultApi, cloud_of, dev_server
@@ -107,7 +110,7 @@ def dev_vault(cluster: Cluster, *, progress: Progress = lambda line: None) -> It
     clients = [host for host in cluster.nomad_clients if host not in servers]
     files = config_files([*servers, *clients], "nomad", _FILE)
     config = _CONFIG.format(address=ADDRESS, auth=_AUTH, audience=_AUDIENCE)
-    with dev_server(cloud, get_vault(progress=progress)) as api, Repairs() as repairs:
+    with dev_server(cloud, _binary(progress)) as api, Repairs() as repairs:
         vault = Vault(api, ADDRESS)
         _trust(vault)
         follow_keys = partial(_follow_keys, cluster, vault, [])
@@ -188,3 +191,11 @@ def _await_agents(cluster: Cluster, *, with_vault: bool) -> None:
 
     await_leader(cluster, "nomad")
     wait_until("Nomad's clients after their restart", probe, deadline=Deadline.after(WITHIN), where=cluster.run_id)
+
+
+def _binary(progress: Progress) -> Path:
+    try:
+        return get_vault(progress=progress)
+    except (AgentSourceError, CacheError) as error:  # a fault of the machine, which cannot be accepted
+        with_results(error, [Result(STEP, "Vault", FAILED, is_fatal=True)])
+        raise
