@@ -32,7 +32,6 @@ PLUMBING = {
         uploads_agents teardown_seconds
         check_capacity login_user interrupt_spot in_place_of_aws keep end most_hosts api_failures lost access describe
     """,
-    "targets.embedded.registry.Registry": "load_missing",
     "checks.Check": "needs_fresh_evidence only_deployed",
     "checks.ClusterView": "missing_rules",
     "audit.AgentFacts": "on_disk tokenless is_token_accepted stop_signal section",

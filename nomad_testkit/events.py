@@ -125,6 +125,8 @@ class JobEvent:
     """The core of `cause`, if it has failed; also if that is not judged, since it may be the test's fault."""
     has_crashed: bool = False
     remedy: str = ""
+    obstacle: str = ""
+    """If a registry keeps it from being judged: what is wrong, a colon, and the registry's own words."""
     is_excused: bool = False
     """Whether it has failed, and is not judged since that may be the test's fault."""
     unprovided: tuple[str, ...] = ()

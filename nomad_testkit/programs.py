@@ -40,7 +40,7 @@ OPTIONAL = {
     BUSYBOX_STATIC: "busybox-static",
     "chromium": "chromium",
     "curl": "curl",
-    "docker-registry": "docker-registry",  # for container images, with skopeo
+    "docker-registry": "docker-registry",  # in place of real registries, in tests
     "fuse2fs": "fuse2fs",
     "gpg-agent": "gpg-agent",  # makes keys and signatures
     "haproxy": "haproxy",  # for load balancers

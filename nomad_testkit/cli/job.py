@@ -124,7 +124,7 @@ def run(
         texts: Json = {key.strip(): Text(text) for key, text in variables}
         spec = parse(cluster.nomad, file, var_files=var_files, **texts)
         submitted = job_to_run(cluster.nomad, spec, namespace, force=force)
-        load_job_images(cluster.target, submitted.spec, say)
+        load_job_images(cluster.target, submitted.spec, say, anew=True)
         registered = submitted.nomad.register(submitted.spec)
         failure = None
         if not (detach or not registered.get("EvalID")):  # a periodic or parameterized job has none

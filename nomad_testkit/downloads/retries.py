@@ -82,7 +82,7 @@ def run_download(
                     words, stdin=subprocess.DEVNULL, stdout=out, stderr=err, cwd=cwd, env=environment
                 )
             try:
-                status = _wait(process, seconds)
+                status = wait_unless_stalled(process, seconds)
             except subprocess.TimeoutExpired as late:
                 raise error(f"`{' '.join(words)}` did not end within {seconds:.0f} s") from late
             out.seek(0)
@@ -97,7 +97,7 @@ def run_download(
     raise error(f"`{' '.join(words)}` {how} in the last of {ATTEMPTS} attempts: {said}")
 
 
-def _wait(process: subprocess.Popen[bytes], seconds: float) -> int | None:
+def wait_unless_stalled(process: subprocess.Popen[bytes], seconds: float) -> int | None:
     """Return a process's exit status, or None if it stalled; it has ended afterwards. Raise TimeoutExpired."""
     watch, end = StallWatch(process.pid), time.monotonic() + seconds
     try:

@@ -32,7 +32,7 @@ OPERATIONS = (
     *SECOND_OPERATIONS,
     "close",
     *("add_images", "export_image", "export_snapshot", "lowest_layer", "remove_image"),
-    *("container_images", "publish_image", "start_registry"),
+    *("container_images", "expect_images", "image_folder", "image_problems", "offer_image", "prepare_image"),
     *("answer_lookup", "layers", "simulated", "take_lookups"),
     *("boot_facts", "run", "virtual_machine"),
     *("held_lookups", "release_lookup"),
@@ -79,10 +79,14 @@ class CloudConfig:
     """Whether hosts may use the whole machine, whatever their instance types."""
     image_store: str = ""
     """The folder of stored images whose changes the cloud gets while it runs; empty for none."""
-    pull_variables: dict[str, str] = field(default_factory=dict, repr=False)
-    """The variables, such as HTTPS_PROXY, with which this machine pulls container images and packages."""
+    container_cache: str = ""
+    """The folder of this machine for container images."""
+    container_folder: str = ""
+    """The cloud's own folder in that one."""
+    machine_variables: dict[str, str] = field(default_factory=dict, repr=False)
+    """The environment in which this machine fetches container images and packages: its proxies, and its logins."""
     machine_namespaces: Sequence[int] = ()
-    """With egress, the descriptors of this machine's network and mount namespace, in which images are pulled."""
+    """The descriptors of this machine's network and mount namespace, in which container images are fetched."""
     installer: int = -1
     """The descriptor of the socket through which the warden installs HAProxy."""
 

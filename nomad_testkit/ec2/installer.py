@@ -14,6 +14,7 @@ from nomad_testkit import programs
 from nomad_testkit.errors import Ec2Error, TestkitError
 
 _INSTALL = ("-m", "nomad_testkit.setup", "--install", "haproxy")
+_PROXIES = ("http_proxy", "https_proxy", "no_proxy", "ssl_cert_file", "ssl_cert_dir")
 _DONE = b"installed"
 _LONGEST = 1 << 16
 
@@ -22,11 +23,13 @@ def start_installer(variables: Mapping[str, str]) -> socket.socket:
     """Serve in a thread of the warden, with the proxies in `variables`; return the socket for `Installer`."""
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
 
+    proxies = {name: value for name, value in variables.items() if name.lower() in _PROXIES}
+
     def serve() -> None:
         with ours, contextlib.suppress(OSError):  # the cloud has ended
             while ours.recv(1):
                 try:
-                    programs.run(sys.executable, *_INSTALL, env={**os.environ, **variables})
+                    programs.run(sys.executable, *_INSTALL, env={**os.environ, **proxies})
                 except TestkitError as error:
                     ours.send(str(error).encode()[-_LONGEST:])
                 else:

@@ -27,7 +27,8 @@ from nomad_testkit.ec2.machines.boot_budget import BootBudget
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.layers import ImageStore
 from nomad_testkit.ec2.machines.spec import NO_EGRESS, ONLY_PROVISIONING
-from nomad_testkit.ec2.registry.store import Store, machine_skopeo
+from nomad_testkit.ec2.registry.blobs import Blobs
+from nomad_testkit.ec2.registry.store import Store, machine_launcher
 from nomad_testkit.ec2.vpc.egress import EGRESS_RESOLVER, closing_rules, egress_rules
 from nomad_testkit.ec2.vpc.network import (
     API_ADDRESS,
@@ -216,20 +217,21 @@ class Supervisor:
         self._operations["remove_image"] = api.remove_image
 
     def _registry(self, ca: CertificateAuthority, explain: Callable[[str, str], None]) -> RegistryFront:
-        """Return the container registry as hosts see it, and add its operations; no process starts yet."""
-        config, skopeo = self._config, None
-        if config.has_internet:
-            address = self._addresses.public(API_ADDRESS)
-            skopeo = machine_skopeo(address, config.state_dir, config.machine_namespaces, config.pull_variables)
-        store = Store(_RUN / "registry", skopeo)
+        """Return the container registry as hosts see it, and add its operations."""
+        config = self._config
 
         def listen(port: int) -> None:
             ApiServer(API_ADDRESS, port, front, ca.server_context(["registry.invalid"], front.serves))
 
-        front = RegistryFront(store, listen, explain)
-        self._operations["start_registry"] = store.start
-        self._operations["publish_image"] = front.publish
-        self._operations["container_images"] = lambda: {"names": list(map(str, front.loaded)), "pulls": store.can_pull}
+        launcher = machine_launcher(config.machine_namespaces)
+        store = Store(Blobs(Path(config.container_folder)), launcher, config.machine_variables, listen)
+        front = RegistryFront(store, explain, has_internet=config.has_internet)
+        self._operations["image_folder"] = lambda: {"folder": config.container_folder}
+        self._operations["offer_image"] = store.offer
+        self._operations["expect_images"] = store.expect
+        self._operations["prepare_image"] = store.prepare
+        self._operations["container_images"] = lambda: {"names": store.names()}
+        self._operations["image_problems"] = lambda: {"problems": [one.fields() for one in store.problems()]}
         return front
 
     def _accept(self, control: socket.socket) -> None:

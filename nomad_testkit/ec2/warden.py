@@ -1,6 +1,6 @@
 """The only process of a cloud outside its namespaces: it starts the cloud, and removes what the kernel does not.
 
-That is the cgroups, the folder with the control socket, and the claim to an index.
+That is the cgroups, the folders with the control socket and the container images, and the claim to an index.
 """
 
 import contextlib
@@ -23,6 +23,7 @@ from nomad_testkit.ec2.indices import claim_first, folder_of, lock_indices
 from nomad_testkit.ec2.installer import start_installer
 from nomad_testkit.ec2.machines.cgroups import CgroupTree
 from nomad_testkit.ec2.machines.syscalls import pidfd_open
+from nomad_testkit.ec2.registry.blobs import Blobs
 from nomad_testkit.ec2.vpc.callers import CallerFilter
 from nomad_testkit.ec2.vpc.egress import machine_addresses, open_egress
 from nomad_testkit.ec2.vpc.network import CloudAddresses, join_machine, leave_machine
@@ -100,18 +101,20 @@ class Warden:
     def run(self, control: socket.socket) -> None:
         """Run the cloud until it ends, then clean up."""
         cloud: subprocess.Popen[str] | None = None
+        images = contextlib.ExitStack()
         try:
             self._cgroups.create()
             own = tuple(machine_addresses()) if self._config.has_internet else ()
-            kinds = ("net", "mnt") if self._config.has_internet else ()
-            namespaces = [os.open(f"/proc/self/ns/{kind}", os.O_RDONLY) for kind in kinds]
-            with start_installer(self._config.pull_variables) as installer:
+            namespaces = [os.open(f"/proc/self/ns/{kind}", os.O_RDONLY) for kind in ("net", "mnt")]
+            blobs = images.enter_context(Blobs.created(Path(self._config.container_cache)))
+            with start_installer(self._config.machine_variables) as installer:
                 config = replace(
                     self._config,
                     cgroups=self._cgroups.describe(),
                     machine_addresses=own,
                     machine_namespaces=namespaces,
                     installer=installer.fileno(),
+                    container_folder=str(blobs.folder),
                 )
                 cloud = self._start(control, [*namespaces, config.installer])
             control.close()  # else connections would outlive the cloud
@@ -138,6 +141,7 @@ class Warden:
                 self._filter.close()
             with contextlib.suppress(TestkitError):
                 self._cgroups.destroy(Deadline.after(10))
+            images.close()
             # After an early failure, the process that wants the cloud may not have opened the log yet.
             select.select([self._maker], [], [], _READER_SECONDS)
             with lock_indices():

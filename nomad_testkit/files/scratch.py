@@ -13,11 +13,11 @@ _PREFIX = "nomad-testkit-scratch-"
 
 
 @contextmanager
-def scratch_folder() -> Iterator[Path]:
+def scratch_folder(parent: Path | None = None) -> Iterator[Path]:
     """Yield a private temporary directory. If this process is killed, the next caller or `sweep` removes it."""
-    remove_abandoned()
+    remove_abandoned(parent)
     while True:
-        folder = Path(tempfile.mkdtemp(prefix=_PREFIX)).resolve()
+        folder = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=parent)).resolve()
         lock = FileLock(folder, create=False)
         # Until it is locked, another process may take it for abandoned.
         with suppress(FileNotFoundError):
@@ -30,9 +30,9 @@ def scratch_folder() -> Iterator[Path]:
         lock.release()
 
 
-def remove_abandoned() -> None:
+def remove_abandoned(parent: Path | None = None) -> None:
     """Remove this user's directories whose process has died."""
-    for folder in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*"):
+    for folder in Path(parent or tempfile.gettempdir()).glob(f"{_PREFIX}*"):
         lock = FileLock(folder, create=False)
         with suppress(OSError):
             if not folder.is_symlink() and folder.stat().st_uid == os.geteuid() and lock.try_acquire():

@@ -315,6 +315,7 @@ def submitted(
     keep_id: bool = False,
     may_crash: bool | None = None,
     variables: Mapping[str, Any] | None = None,
+    _prepare: Callable[[Mapping[str, Any]], object] = lambda spec: None,
     **more_variables: Any,
 ) -> Iterator[Job]:
     """Run a job on one server for the duration of a `with` block; `Cluster.submitted` explains the arguments."""
@@ -330,6 +331,7 @@ def submitted(
     job = Job(nomad, _as_copy(nomad, spec, name, suffix, keep_id=keep_id), original_id=original, may_crash=may_crash)
     if keep_id and job._family():
         raise _taken(job)
+    _prepare(job.spec)
     job._suffix = suffix
     job._note_version(job.spec, 0, inputs.located())
     job.crashes.note_submission()

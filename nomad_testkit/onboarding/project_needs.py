@@ -19,7 +19,7 @@ lazy from nomad_testkit.amis.packer.outline import Outline
 lazy from nomad_testkit.amis.packer.program import FIRST_WITH_PLUGINS, Template
 lazy from nomad_testkit.amis.recipe import Recipe
 lazy from nomad_testkit.downloads.cache import Cache
-lazy from nomad_testkit.ec2.registry import store
+lazy from nomad_testkit.ec2.registry import skopeo
 lazy from nomad_testkit.provision.terraform import tool
 lazy from nomad_testkit.provision.terraform.config.module_tree import SUFFIXES
 lazy from nomad_testkit.provision.terraform.example import TerraformExample
@@ -64,7 +64,7 @@ def on_demand_in_use(settings: Settings, ini: IniFiles) -> set[str]:
     sources = [file for suffix in SUFFIXES for file in folder.rglob(f"*{suffix}")] if folder else []
     used = ["haproxy"] if any(_has(file, _LOAD_BALANCER) for file in sources) else []
     jobs = (file for path in settings.jobs for file in (path.rglob("*") if path.is_dir() else [path]))
-    used += store.PROGRAMS if any(_has(file, _CONTAINERS) for file in jobs) else ()
+    used += skopeo.PROGRAMS if any(_has(file, _CONTAINERS) for file in jobs) else ()
     return {programs.PACKAGES[name] for name in used}
 
 

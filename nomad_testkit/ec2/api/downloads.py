@@ -4,15 +4,16 @@ import http.client
 import ipaddress
 import socket
 import ssl
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
 from functools import cache
 from http import HTTPStatus
+from typing import IO
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from dnslib import QTYPE, DNSError, DNSRecord
 from werkzeug.datastructures import EnvironHeaders
-from werkzeug.wrappers import Response
+from werkzeug.wrappers import Request, Response
 from werkzeug.wsgi import ClosingIterator
 lazy from moto.s3.models import s3_backends
 
@@ -28,7 +29,8 @@ lazy from nomad_testkit.ec2.machines.provisioning_egress import ProvisioningEgre
 
 _SECONDS = 60.0
 _CHUNK = 1 << 18
-_NOT_RETURNED = ("connection", "keep-alive", "transfer-encoding", "upgrade", "set-cookie", "date", "server")
+_OF_CONNECTION = ("connection", "keep-alive", "transfer-encoding", "upgrade", "expect", "date", "server")
+_NOT_RETURNED = (*_OF_CONNECTION, "set-cookie")
 
 
 def connect_outside(name: str, *, secure: bool) -> socket.socket:
@@ -108,19 +110,41 @@ class PublicDownloads:
         except (OSError, ValueError, http.client.HTTPException) as error:
             return refuse(HTTPStatus.BAD_GATEWAY, f"the download failed: {error}")
 
+    def relay(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes] | None:
+        """Pass a request on to the real site of its name; None unless its host could have sent it there itself."""
+        address, request = environ["REMOTE_ADDR"], Request(environ)
+        if not self._hardware.egress or address in self._closed():
+            return None
+        if self._gate and not self._gate.admits(address, int(environ["REMOTE_PORT"])):
+            return None
+        headers = {name: value for name, value in request.headers if name.lower() not in _OF_CONNECTION}
+        whole = Download(request.method, request.host.partition(":")[0], environ["RAW_URI"], headers, "")
+        body = request.stream if request.content_length or "Transfer-Encoding" in request.headers else None
+        try:
+            return _fetch(whole, start_response, secure=request.is_secure, body=body, dropped=_OF_CONNECTION)
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            return Response(f"{EXPLANATION}{whole.name}: {error}\n", HTTPStatus.BAD_GATEWAY)(environ, start_response)
+
     def _has_bucket(self, name: str) -> bool:
 
         with self._hardware.lock.reading():
             return name in s3_backends.bucket_accounts
 
 
-def _fetch(download: Download, start_response: StartResponse, *, secure: bool) -> Iterable[bytes]:
+def _fetch(
+    download: Download,
+    start_response: StartResponse,
+    *,
+    secure: bool,
+    body: IO[bytes] | None = None,
+    dropped: Sequence[str] = _NOT_RETURNED,
+) -> Iterable[bytes]:
     with ExitStack() as on_failure:
         connection = on_failure.enter_context(closing(http.client.HTTPConnection(download.name)))
         connection.sock = connect_outside(download.name, secure=secure)
-        connection.request(download.method, download.target, headers=dict(download.headers))
+        connection.request(download.method, download.target, body, headers=dict(download.headers))
         response = on_failure.enter_context(connection.getresponse())
-        returned = [(name, value) for name, value in response.getheaders() if name.lower() not in _NOT_RETURNED]
+        returned = [(name, value) for name, value in response.getheaders() if name.lower() not in dropped]
         start_response(f"{response.status} {response.reason}", returned)
         return ClosingIterator(_chunks(response), on_failure.pop_all().close)
 

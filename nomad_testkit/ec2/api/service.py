@@ -180,7 +180,8 @@ class CloudApi:
         downloads = PublicDownloads(
             self._application, self._hardware, self.instance, lambda: self._separated.closed, gate
         )
-        application = with_sites(downloads, sites or {}, self._ec2.held_lookups.hold_download, registry)
+        provide = self._ec2.held_lookups.hold_download
+        application = with_sites(downloads, sites or {}, provide, registry, downloads.relay)
         self._hardware.reserved.add(address)
         self._ca = ca
         self._servers.append(ApiServer(address, http_port, application))

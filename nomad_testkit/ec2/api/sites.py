@@ -12,6 +12,7 @@ from werkzeug.exceptions import NotFound
 from werkzeug.middleware.shared_data import SharedDataMiddleware
 
 from nomad_testkit.ec2.registry.front import RegistryFront
+from nomad_testkit.ec2.registry.registries import is_in_aws, is_known
 
 
 def with_sites(
@@ -19,17 +20,20 @@ def with_sites(
     sites: Mapping[str, str],
     provide: Callable[[str, Callable[[], None]], Sequence[str]],
     registry: RegistryFront | None = None,
+    relay: Callable[[WSGIEnvironment, StartResponse], Iterable[bytes] | None] = lambda environ, start_response: None,
 ) -> WSGIApplication:
     """Return an application that serves sites and container registries by name, and `application` under all others.
 
     For a URL that a site's folder does not have, `provide` returns further folders. While it works, it calls its second
-    argument every few seconds.
+    argument every few seconds. A team's registry may share its name with a site, whose requests `relay` gets first.
     """
 
     def answer(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         name = environ.get("HTTP_HOST", "").partition(":")[0].lower()
         if registry is not None and registry.serves(name):
-            return registry(environ, start_response)
+            is_for_site = not (is_known(name) or is_in_aws(name) or f"{environ['PATH_INFO']}/".startswith("/v2/"))
+            relayed = relay(environ, start_response) if is_for_site else None
+            return registry(environ, start_response) if relayed is None else relayed
         if name not in sites:
             return application(environ, start_response)
         folders, path = [sites[name]], environ["PATH_INFO"]

@@ -72,11 +72,12 @@ class Reference:
     @property
     def full(self) -> str:
         """The name with its registry."""
-        return f"{self.registry}/{self.repository}{self.suffix}"
+        return f"{self.place}{self.suffix}"
 
-    def stored(self, section: str) -> str:
-        """Return the repository for it in the cloud's registry, which has those of all registries side by side."""
-        return f"{section}/{self.registry.replace(':', '_')}/{self.repository}"
+    @property
+    def place(self) -> str:
+        """The repository with its registry."""
+        return f"{self.registry}/{self.repository}"
 
     def __str__(self) -> str:
         return re.sub(r"^docker\.io/(library/(?!.*/))?", "", self.full)

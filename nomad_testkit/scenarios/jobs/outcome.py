@@ -59,3 +59,5 @@ class Outcome:
     waits_for_data: bool = False
     """Whether a template misses something."""
     remedy: str = ""
+    is_of_registry: bool = False
+    """Whether it is not judged because of a registry, which `seen` quotes."""

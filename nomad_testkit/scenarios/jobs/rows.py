@@ -18,6 +18,7 @@ lazy from nomad_testkit.cluster.cluster import Cluster
 lazy from nomad_testkit.jobs.job import Job
 lazy from nomad_testkit.scenarios.jobs.submission import Submission
 
+NONE_JUDGED = "none is judged"
 _LONGEST = 900
 """Characters of a cause."""
 
@@ -105,6 +106,7 @@ class Row:
             reason=line(last.reason),
             has_crashed=last.has_crashed,
             remedy=redact(last.remedy),
+            obstacle=line(last.seen) if last.is_of_registry and last.state == NOT_JUDGED else "",
             is_excused=last.is_excused,
             unprovided=tuple(self.unprovided),
             reached={}
@@ -142,9 +144,10 @@ def none_judged(events: Sequence[JobEvent]) -> list[Result]:
     if any(event.is_judged for event in events):
         return []
     details = "\n".join(f"{event.job}: {event.cause}" for event in events)
-    cause, remedy = f"0 of {len(events)} jobs judged", "Provide what one of them needs."
+    cause = f"0 of {len(events)} jobs judged"
+    remedy = next((event.remedy for event in events if event.obstacle), "Provide what one of them needs.")
     # Unlike the failure of a job, that of a step is not excused by a review's base.
-    return [Result(STEP, "the jobs", FAILED, cause, remedy, ("none is judged",), details, is_untested=True)]
+    return [Result(STEP, "the jobs", FAILED, cause, remedy, (NONE_JUDGED,), details, is_untested=True)]
 
 
 def require_share_judged(events: Sequence[JobEvent], percent: float) -> None:

@@ -17,6 +17,7 @@ lazy from nomad_testkit.checks.job_state import JobState
 lazy from nomad_testkit.scenarios.jobs.calls import Calls
 
 STOPPED = "something other than the test has stopped it"
+NO_IMAGE = "its image cannot be pulled"
 _NO_DATA = re.compile(r"Missing: |Vault: |Template failed: (vault|nomad|kv)\.")
 
 
@@ -105,7 +106,7 @@ def _lack(state: JobState, seen: str, *, is_embedded: bool) -> str:
     if _NO_DATA.search(seen):
         return "it waits for a key, variable, secret or service"
     if is_embedded and "Failed to pull" in seen:
-        return "its image cannot be pulled"
+        return NO_IMAGE
     if is_embedded and "Failed Artifact Download" in seen:
         return "its artifact cannot be downloaded"
     return ""

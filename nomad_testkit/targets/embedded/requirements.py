@@ -11,7 +11,7 @@ from nomad_testkit.downloads.agents.sources import cached_agent, wanted
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2 import handle
 from nomad_testkit.ec2.machines.isolation import TRUST_REMEDY, missing_isolation
-from nomad_testkit.ec2.registry import store
+from nomad_testkit.ec2.registry import skopeo
 from nomad_testkit.errors import LATER, MISSING, Requirement
 from nomad_testkit.files.disk_space import free_bytes, nearest_existing
 from nomad_testkit.runs.run import state_path
@@ -34,7 +34,7 @@ def requirements(settings: Settings, progress: Progress) -> list[Requirement]:
     if not handle.preflight():
         needs.append(Requirement.met(handle.KEPT_AWAY, "only root, the user behind sudo and nomad_users reach them"))
     optional = [_on_demand("haproxy", "load balancers")]
-    optional += [_on_demand(name, "container images") for name in store.PROGRAMS]
+    optional += [_on_demand(name, "container images") for name in skopeo.PROGRAMS]
     return [*dict.fromkeys(needs), *optional, *_limits(), *_prepared(settings, progress)]
 
 

@@ -1,6 +1,8 @@
 """Docker on hosts pulls images under their usual names, without any configuration."""
 
+import json
 import os
+import secrets
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -9,23 +11,23 @@ from pathlib import Path
 import pytest
 from support.command_line import call, json_answer
 from support.eventually import eventually
-from support.fakes.upstream_registry import PASSWORD, PRIVATE, USER, Upstream, upstream_registry
+from support.fakes.upstream_registry import LOGIN, PASSWORD, PRIVATE, USER, Upstream, upstream_registry
 from support.labs.container_images import busybox_archive
 from support.labs.ec2_box import Box, Launch
-from support.labs.pytest_runs import alive, descendants
+from support.labs.pytest_runs import descendants
 
 from nomad_testkit import Cluster
 from nomad_testkit.checks import BatchCompleted
 from nomad_testkit.downloads.agents import get_agents
+from nomad_testkit.downloads.architecture import machine_architecture
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.ec2.handle import EmbeddedEc2
-from nomad_testkit.ec2.registry.store import PORT
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.programs import run
 from nomad_testkit.settings import Settings
 from nomad_testkit.targets.embedded import image_builder
 from nomad_testkit.targets.embedded.docker_image import docker_image
-from nomad_testkit.targets.embedded.registry import Registry
+from nomad_testkit.targets.embedded.registry import Registry, load_job_images, unpacked_size
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
 JOB = """
@@ -36,7 +38,10 @@ job "{name}" {{
     reschedule {{ attempts = 0 }}
     task "t" {{
       driver = "docker"
-      config {{ image = "{image}" }}
+      config {{
+        image = "{image}"
+        {config}
+      }}
     }}
   }}
 }}
@@ -92,11 +97,24 @@ def test_oci_archive_is_loaded_under_another_name(nomad_cluster: Cluster, tmp_pa
     assert nomad_cluster.clients[0].run("docker run --rm --network none quay.io/a/b:2", sudo=True).stdout == "built:1"
 
 
-def test_missing_image_names_the_remedies(nomad_cluster: Cluster) -> None:
+@pytest.mark.usefixtures("engine")
+def test_missing_image_is_reported_in_the_registrys_words(nomad_cluster: Cluster) -> None:
     with (
-        nomad_cluster.submitted(JOB.format(name="missing", image="memcached:1")) as job,
-        pytest.raises(CheckFailed, match=r"`nomad-testkit image load memcached:1`.*--egress"),
+        nomad_cluster.submitted(JOB.format(name="missing", image="memcached:1", config="")) as job,
+        pytest.raises(CheckFailed, match=r"docker.io does not have the image memcached:1: manifest unknown.*Correct"),
     ):
+        nomad_cluster.require(BatchCompleted(job), within=240)
+
+
+@pytest.mark.usefixtures("engine")
+@pytest.mark.ci
+def test_job_gets_a_private_image_whose_tag_only_its_client_knows(
+    nomad_cluster: Cluster, upstream: Upstream, tmp_path: Path
+) -> None:
+    upstream.push(saying(tmp_path, "late:1"), "team/late:linux", "--format", "oci", "--dest-compress-format", "zstd")
+    auth = f'auth {{\nusername = "{USER}"\npassword = "{PASSWORD}"\n}}'
+    text = JOB.format(name="late", image=f"{PRIVATE}/team/late:${{attr.kernel.name}}", config=auth)
+    with nomad_cluster.submitted(text) as job:
         nomad_cluster.require(BatchCompleted(job), within=240)
 
 
@@ -105,8 +123,6 @@ def test_hosts_cannot_change_images(nomad_cluster: Cluster, nomad_registry: Regi
     host = nomad_cluster.clients[0]
     pushed = host.run("docker pull ghcr.io/x/kept:1 && docker push ghcr.io/x/kept:1", sudo=True, check=False)
     assert "hosts of the embedded EC2 cannot push images" in pushed.stderr
-    refused = "7"
-    assert host.run(f"curl -s http://ghcr.io:{PORT}/v2/; echo $?").stdout.strip() == refused
 
 
 @pytest.mark.parametrize("source", ["engine", "registry"])
@@ -117,7 +133,7 @@ def test_job_run_loads_the_image(
     archive = saying(engine if source == "engine" else tmp_path, image)
     if source == "registry":
         upstream.push(archive, f"library/{image}")
-    (tmp_path / "job.hcl").write_text(JOB.format(name=source, image=image))
+    (tmp_path / "job.hcl").write_text(JOB.format(name=source, image=image, config=""))
     at = ("--name", nomad_cluster.run_id)
     try:
         ran = call("job", "run", str(tmp_path / "job.hcl"), "--timeout", "240", *at)
@@ -131,7 +147,7 @@ def test_job_run_loads_the_image(
 def test_unknown_image_has_the_reason_of_each_source(nomad_cluster: Cluster) -> None:
     loaded = call("image", "load", "nowhere:1", "--name", nomad_cluster.run_id)
     assert loaded.exit_code == 1
-    for words in ("found no image nowhere:1", "docker: no daemon", "podman: cat:", "docker.io: reading manifest 1"):
+    for words in ("found no image nowhere:1", "docker: no daemon", "podman: cat:", "does not have the image"):
         assert words in loaded.stderr
 
 
@@ -156,20 +172,36 @@ def with_egress(upstream: Upstream, tmp_path_factory: pytest.TempPathFactory) ->
 
 
 def test_hosts_share_one_download(with_egress: tuple[Box, Box], upstream: Upstream, tmp_path: Path) -> None:
-    upstream.push(saying(tmp_path, "shared:1"), "library/shared:1")
+    name = f"shared:{secrets.token_hex(4)}"  # not in this machine's cache
+    upstream.push(saying(tmp_path, name), f"library/{name}")
     with ThreadPoolExecutor() as pool:
-        printed = list(pool.map(lambda box: box.run("docker run --rm --network none shared:1"), with_egress))
-    assert printed == ["shared:1", "shared:1"]
-    with_egress[0].run("docker rmi shared:1 && docker pull shared:1")
-    kinds = [
-        url.split("/")[-2] for url in upstream.downloads if url.startswith("registry-1.docker.io/v2/library/shared")
-    ]
-    assert sorted(kinds) == ["blobs", "blobs", "manifests"], "expected the manifest, the config and the layer, once"
+        printed = list(pool.map(lambda box: box.run(f"docker run --rm --network none {name}"), with_egress))
+    assert printed == [name, name]
+    with_egress[0].run(f"docker rmi {name} && docker pull {name}")
+    assert upstream.kinds("library/shared").count("blobs") == 2, "expected the config and the layer, once"
 
 
-def test_image_is_pulled_by_digest(with_egress: tuple[Box, Box], upstream: Upstream, tmp_path: Path) -> None:
-    digest = upstream.push(saying(tmp_path, "pinned:1"), "library/pinned:1")
-    assert with_egress[0].run(f"docker run --rm --network none pinned@{digest}") == "pinned:1"
+def test_index_is_pulled_by_digest(with_egress: tuple[Box, Box], upstream: Upstream, tmp_path: Path) -> None:
+    archives = {name: saying(tmp_path, f"{name}:1") for name in ("s390x", machine_architecture())}
+    digest = upstream.push_index("library/pinned:1", archives)
+    assert with_egress[0].run(f"docker run --rm --network none pinned@{digest}") == f"{machine_architecture()}:1"
+
+
+@pytest.mark.usefixtures("engine")
+def test_machines_login_serves_only_the_images_of_jobs(
+    with_egress: tuple[Box, Box], upstream: Upstream, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "config.json").write_text(json.dumps({"auths": {PRIVATE: {"auth": LOGIN}}}))
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    for name in ("named", "secret"):
+        upstream.push(saying(tmp_path, f"{name}:1"), f"team/{name}:1")
+    host, target = with_egress[1], EmbeddedTarget(with_egress[1].cloud, own_image="")
+    job = {"TaskGroups": [{"Tasks": [{"Driver": "docker", "Config": {"image": f"{PRIVATE}/team/named:1"}}]}]}
+    load_job_images(target, job, print)
+    assert host.run(f"docker run --rm --network none {PRIVATE}/team/named:1") == "named:1"
+    assert "denied access" in host.run(f"docker pull {PRIVATE}/team/secret:1 2>&1 || true")
+    on_host = int(host.run(f"docker image inspect --format '{{{{.Size}}}}' {PRIVATE}/team/named:1"))
+    assert on_host <= unpacked_size(target, job) < 1.5 * on_host
 
 
 def test_loaded_image_wins_over_upstream(with_egress: tuple[Box, Box], upstream: Upstream, tmp_path: Path) -> None:
@@ -184,28 +216,17 @@ def test_private_image_needs_the_hosts_login(with_egress: tuple[Box, Box], upstr
     one.run(f"echo {PASSWORD} | docker login --username {USER} --password-stdin {PRIVATE}")
     assert one.run(f"docker run --rm --network none {image}") == image
     refusal = other.run(f"docker pull {image} 2>&1 || true")
-    assert f"could not pull {image}" in refusal
-    assert "unauthorized" in refusal
+    assert f"the registry {PRIVATE} denied access: " in refusal
 
 
-def test_registry_starts_at_first_use_and_dies_with_the_cloud(tmp_path: Path) -> None:
-    def registries() -> list[int]:
-        return [pid for pid in descendants(cloud.warden_pid) if _command(pid) == "docker-registry"]
-
+def test_images_are_on_disk_and_end_with_a_killed_cloud(tmp_path: Path) -> None:
     cloud = EmbeddedEc2.start(region="us-east-1", images=[])
     try:
-        assert registries() == []
         Registry(EmbeddedTarget(cloud, own_image="")).load(saying(tmp_path, "redis:7"))
-        (registry,) = registries()
-        assert Path(f"/proc/{registry}/ns/net").readlink() != Path("/proc/self/ns/net").readlink()
+        folder = Path(cloud.registry("image_folder")["folder"])
+        assert folder.is_relative_to(Cache().root)
+        assert len(list(folder.glob("sha256/*"))) == 3
         os.kill(descendants(cloud.warden_pid)[1], signal.SIGKILL)
-        eventually("the registry to exit", lambda: not alive(registry))
+        eventually("the images to be removed", lambda: not folder.exists())
     finally:
         cloud.close()
-
-
-def _command(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/comm").read_text().strip()
-    except OSError:
-        return ""

@@ -5,6 +5,8 @@ from datetime import date
 from unittest.mock import patch
 
 from nomad_testkit import Example
+from nomad_testkit.ec2.registry.problems import Problem, ProblemKind
+from nomad_testkit.ec2.registry.reference import Reference
 from nomad_testkit.errors import CheckFailed
 from nomad_testkit.events import JobEvent
 from nomad_testkit.examples.declared import DeclaredClient, DeclaredCluster
@@ -28,7 +30,9 @@ def misfitting_jobs() -> Cases:
     assert misfit is not None
     yield concluded("no client has its driver", misfit, FAILS, "it fits no declared client")
 
-    with patch.object(images, "Registry", stub(**{"return_value.is_unknown.return_value": True})):
+    missing = Problem(Reference.parse("quay.io/team/web:l"), ProblemKind.MISSING, "manifest unknown")
+    cluster.nomad_clients = []
+    with patch.object(images, "image_problems", return_value=[missing]):
         unknown = images.judge_images(cluster, JOB)
     assert unknown is not None
     yield concluded("its registry does not have its tag", unknown, FAILS, "does not have the image")

@@ -1,12 +1,14 @@
 """A second docker-registry in place of all registries of the internet, behind a proxy that connects nowhere else."""
 
+import json
 import re
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from http.client import HTTPConnection
 from pathlib import Path
+from urllib.request import ProxyHandler, Request, build_opener
 
 from nomad_testkit.ec2.upstream_proxy import basic
 from nomad_testkit.ec2.vpc.certificates import CertificateAuthority
@@ -16,6 +18,9 @@ from support.fakes.local_server import QuietHandler, serving
 
 PRIVATE, USER, PASSWORD = "ghcr.io", "ci", "open-sesame"
 """The one registry that needs a login."""
+LOGIN = basic(f"{USER}:{PASSWORD}").removeprefix("Basic ")
+_MANIFEST, _INDEX = "application/vnd.oci.image.manifest.v1+json", "application/vnd.oci.image.index.v1+json"
+_LOCAL = build_opener(ProxyHandler({}))
 
 
 @dataclass
@@ -25,12 +30,32 @@ class Upstream:
     port: int
     variables: dict[str, str] = field(default_factory=dict)
     downloads: list[str] = field(default_factory=list)
+    rules: dict[str, Callable[[QuietHandler], bool]] = field(default_factory=dict)
+    """By a part of its URL, what handles a request first; it returns whether it has responded."""
 
-    def push(self, archive: Path, path: str) -> str:
+    def push(self, archive: Path, path: str, *options: str) -> str:
         """Publish an image under a path such as ``library/redis:7``, and return its digest."""
         digest, place = archive.with_suffix(".digest"), f"docker://127.0.0.1:{self.port}/{path}"
-        run("skopeo", "copy", "--dest-tls-verify=false", "--digestfile", digest, f"docker-archive:{archive}", place)
+        source = f"docker-archive:{archive}"
+        run("skopeo", "copy", "--dest-tls-verify=false", "--digestfile", digest, *options, source, place)
         return digest.read_text()
+
+    def push_index(self, path: str, archives: Mapping[str, Path]) -> str:
+        """Publish an image for several architectures, and return its digest."""
+        repository, _, tag = path.partition(":")
+        url, entries = f"http://127.0.0.1:{self.port}/v2/{repository}/manifests", []
+        for architecture, archive in archives.items():
+            digest = self.push(archive, f"{repository}:{architecture}", "--format", "oci")
+            size = len(_LOCAL.open(Request(f"{url}/{digest}", headers={"Accept": _MANIFEST})).read())
+            platform = {"os": "linux", "architecture": architecture}
+            entries.append({"mediaType": _MANIFEST, "digest": digest, "size": size, "platform": platform})
+        index = json.dumps({"schemaVersion": 2, "mediaType": _INDEX, "manifests": entries}).encode()
+        with _LOCAL.open(Request(f"{url}/{tag}", index, {"Content-Type": _INDEX}, method="PUT")) as response:
+            return str(response.headers["Docker-Content-Digest"])
+
+    def kinds(self, repository: str) -> list[str]:
+        """List what was downloaded of a repository: ``blobs`` and ``manifests``."""
+        return sorted(url.split("/")[-2] for url in self.downloads if f"/v2/{repository}/" in url)
 
 
 @contextmanager
@@ -48,7 +73,9 @@ def upstream_registry(folder: Path) -> Iterator[Upstream]:
             self.close_connection = True
 
         def do_GET(self) -> None:
-            if self.headers["Host"] == PRIVATE and self.headers["Authorization"] != basic(f"{USER}:{PASSWORD}"):
+            if any(part in self.path and rule(self) for part, rule in list(upstream.rules.items())):
+                return
+            if self.headers["Host"] == PRIVATE and self.headers["Authorization"] != f"Basic {LOGIN}":
                 refusal = b'{"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}'
                 self.answer(401, refusal, www_authenticate='Basic realm="private"', content_type="application/json")
                 return
@@ -67,7 +94,8 @@ def upstream_registry(folder: Path) -> Iterator[Upstream]:
 @contextmanager
 def _registry(folder: Path) -> Iterator[int]:
     config, log = folder / "registry.yml", folder / "registry.log"
-    config.write_text("{version: 0.1, storage: {inmemory: {}}, http: {addr: '127.0.0.1:0'}}")
+    legacy = "compatibility: {schema1: {enabled: true}}"
+    config.write_text(f"{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: '127.0.0.1:0'}}, {legacy}}}")
     command = ["setpriv", "--pdeathsig", "KILL", "docker-registry", "serve", str(config)]
     with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
         try:

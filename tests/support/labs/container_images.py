@@ -28,6 +28,7 @@ def busybox_archive(
             "architecture": machine_architecture(),
             "os": "linux",
             "config": {"Cmd": list(command), "Env": ["PATH=/bin"]},
+            "history": [{"created_by": "a test"}],
             "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(layer).hexdigest()}"]},
         }
     ).encode()

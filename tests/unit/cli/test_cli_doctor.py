@@ -141,7 +141,7 @@ DISK_TOOLS = {"bsdtar", "sfdisk", "qemu-img", "mcopy"}
         (f"nomad_sources = base-* = file:///a.raw {CHECKSUM}\nnomad_source_mirror = off", DISK_TOOLS),
         ("nomad_example = plain", {"tofu"}),
         ("nomad_example = balanced", {"tofu", "haproxy"}),
-        ("nomad_jobs = web.nomad.hcl", {"docker-registry", "skopeo"}),
+        ("nomad_jobs = web.nomad.hcl", {"skopeo"}),
     ],
 )
 def test_the_settings_of_the_repository_decide_what_is_required(

@@ -4,11 +4,14 @@ import http.client
 import socket
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from support.labs.api_lab import Lab
+from werkzeug.test import EnvironBuilder
 
 from nomad_testkit.ec2.api import downloads
 from nomad_testkit.ec2.machines.spec import NO_EGRESS
@@ -97,6 +100,23 @@ def test_a_download_leaves_with_only_harmless_headers(lab: Lab, seen: Seen) -> N
     assert send(lab, "HEAD", "/a", ("Host", CLI)) == (200, "")
     assert send(lab, "GET", "/moved", ("Host", CLI))[0] == 302
     assert len(seen) == 3, "the redirect was followed"
+
+
+@pytest.mark.parametrize(
+    ("egress", "closed", "is_admitted", "leaves"),
+    [(True, [], True, True), (False, [], True, False), (True, ["10.0.0.4"], True, False), (True, [], False, False)],
+)
+def test_only_a_host_with_egress_reaches_the_site_beside_a_registry(
+    seen: Seen, egress: bool, closed: list[str], is_admitted: bool, leaves: bool
+) -> None:
+    gate = Mock(**{"admits.return_value": is_admitted})
+    relay = downloads.PublicDownloads(Mock(), Mock(egress=egress), Mock(), lambda: closed, gate).relay
+    request = EnvironBuilder("/a", "http://r.example", method="PUT", headers={"Authorization": "mine"}).get_environ()
+    response = relay(request | {"REMOTE_ADDR": "10.0.0.4", "REMOTE_PORT": "1"}, Mock())
+    if response is not None:
+        with closing(response):
+            assert b"".join(response) == b""
+    assert [(method, headers["authorization"]) for method, _, headers in seen] == [("PUT", "mine")] * leaves
 
 
 STAYING: list[tuple[str, str, str, tuple[tuple[str, str], ...]]] = [

@@ -1,17 +1,31 @@
-"""Names of images, and what hosts get from a registry that has not started."""
+"""Names of images, what a registry's errors mean, the cache, and whom the cloud fetches for."""
 
+import io
+import json
+import os
+import stat
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 from werkzeug.test import Client
+from werkzeug.wrappers import Response
 
 from nomad_testkit import programs
+from nomad_testkit.amis.withholding import SECRET_TAG_FILE
+from nomad_testkit.ec2.api.sites import with_sites
+from nomad_testkit.ec2.registry import blobs
+from nomad_testkit.ec2.registry.blobs import Blobs
+from nomad_testkit.ec2.registry.fetcher import Fetcher
 from nomad_testkit.ec2.registry.front import RegistryFront
+from nomad_testkit.ec2.registry.manifests import Manifest
+from nomad_testkit.ec2.registry.problems import FetchError, Problem, ProblemKind
 from nomad_testkit.ec2.registry.reference import Reference
-from nomad_testkit.ec2.registry.store import Store, pull_variables, require_programs
-from nomad_testkit.errors import Ec2Error, ImageError, UsageError
+from nomad_testkit.ec2.registry.skopeo import Implicit, Skopeo
+from nomad_testkit.ec2.registry.store import Store
+from nomad_testkit.errors import ImageError, UsageError
 
 DIGEST = f"sha256:{'a' * 64}"
 ECR = "123456789012.dkr.ecr.eu-west-1.amazonaws.com"
@@ -40,62 +54,170 @@ def test_wrong_name_is_refused(name: str) -> None:
         Reference.parse(name)
 
 
-def test_registry_exists_if_known_or_loaded(tmp_path: Path) -> None:
+READING = "reading manifest 403 in r.example/team/login: "
+
+
+@pytest.mark.parametrize(
+    ("said", "kind"),
+    [
+        (f"{READING}manifest unknown", "MISSING"),
+        (f"{READING}unknown: artifact team/login:403 not found", "MISSING"),
+        (f"{READING}unknown: Tag 403 was deleted or has expired. To pull, revive via time machine", "MISSING"),
+        (f"{READING}name unknown: repository name not known to registry", "MISSING"),
+        (f'{READING}StatusCode: 404, "<html>Not here. Log in</html>"', "MISSING"),
+        (f"{READING}error parsing HTTP 404 response body: invalid character '<'", "MISSING"),
+        (f"(Mirrors also failed: [m.example/a:1: unauthorized]): r.example/a:1: {READING}manifest unknown", "MISSING"),
+        (f"{READING}unauthorized", "DENIED"),
+        (f"{READING}requested access to the resource is denied", "DENIED"),
+        (f"{READING}unknown: Authentication is required", "DENIED"),
+        (f'{READING}StatusCode: 403, "<html>"', "DENIED"),
+        ("unable to retrieve auth token: invalid username/password: unknown", "DENIED"),
+        ("Requesting bearer token: invalid status code from registry 403 (Forbidden)", "DENIED"),
+        (f"{READING}toomanyrequests: You have reached your unauthenticated pull rate limit", "LIMITED"),
+        (f"{READING}received unexpected HTTP status: 503 Service Unavailable", "FAILING"),
+        (f'{READING}StatusCode: 400, "bad request"', "FAILING"),
+        (f"reading blob {DIGEST}: fetching blob: blob unknown to registry", "FAILING"),
+        ('pinging container registry r.example: Get "https://r.example/v2/": no such host', "UNREACHABLE"),
+        ('pinging container registry r.example: Get "https://r.example/v2/": Forbidden', "UNREACHABLE"),
+        ('pinging container registry r.example: Get "https://r.example/v2/": x509: unknown authority', "UNREACHABLE"),
+        ("writing blob: write /cache/x: no space left on device", "UNUSABLE"),
+        ("open /cache/x: permission denied", "UNUSABLE"),
+    ],
+)
+def test_error_of_a_registry_is_understood_in_any_wording(said: str, kind: str) -> None:
+    assert Problem.reported(Reference.parse("r.example/team/login:403"), said).kind.name == kind
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        [],
+        {"layers": []},
+        {"config": {"digest": "sha256:../../etc/shadow"}, "layers": []},
+        {"config": {"digest": DIGEST, "urls": ["http://127.0.0.1:1/"]}, "layers": []},
+        {"manifests": [None]},
+    ],
+)
+def test_manifest_that_leads_elsewhere_is_refused(document: Any) -> None:
+    with pytest.raises(ImageError, match="its manifest is not valid"):
+        Manifest.parse(json.dumps(document).encode())
+
+
+def test_cache_is_private_and_stays_out_of_ci(tmp_path: Path) -> None:
+    with Blobs.created(tmp_path / "cache") as own:
+        assert stat.S_IMODE(own.folder.parent.stat().st_mode) == 0o700
+        assert (own.folder.parent / SECRET_TAG_FILE).exists()
+    assert not own.folder.exists()
+
+
+def test_cache_drops_what_is_oldest_or_damaged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(blobs, "MOST_BYTES", 30)
+    with Blobs.created(tmp_path) as first, Blobs.created(tmp_path) as second:
+        digests = [first.add(io.BytesIO(letter.encode() * 10)) for letter in "abcd"]
+        first.keep(digests[:3])
+        for age, digest in zip((3, 1, 2), digests, strict=False):
+            os.utime(first.path(digest), (age, age))
+        first.keep(digests[3:])
+        first.path(digests[2]).write_text("x" * 10)
+        assert [second.restore(digest) for digest in digests] == [True, False, False, True]
+        assert first.path(digests[1]).read_text() == "b" * 10, "a cloud has lost a layer that it serves"
+
+
+@pytest.fixture
+def requested(monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, object]]:
+    """Record each source that is asked for an image, with the login; all of them refuse."""
+    calls: list[tuple[str, object]] = []
+
+    def refuse(_: object, image: Reference, login: object) -> None:
+        calls.append((image.registry, login))
+        raise FetchError(Problem(image, ProblemKind.DENIED, "go away"))
+
+    def lack(_: object, engine: str, image: Reference) -> None:
+        calls.append((engine, None))
+        raise ImageError("no such image")
+
+    monkeypatch.setattr(programs, "missing", lambda *_: [])
+    monkeypatch.setattr(Skopeo, "manifest", refuse)
+    monkeypatch.setattr(Fetcher, "engines", lambda *_: ["docker"])
+    monkeypatch.setattr(Fetcher, "from_engine", lack)
+    return calls
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Iterator[Store]:
+    with Blobs.created(tmp_path) as folder:
+        own = Store(folder, (), {}, Mock())
+        own.expect(["ghcr.io/team/app", "r.example:5000/team/*", f"{ECR}/app", "public.ecr.aws/team/app"], {})
+        yield own
+
+
+JOBS = "dXNlcjpzZWNyZXQ="
+DOCKER = "docker", None
+
+
+@pytest.mark.parametrize(
+    ("name", "token", "asked"),
+    [
+        ("ghcr.io/team/app", "", [DOCKER, ("ghcr.io", Implicit.OF_MACHINE)]),
+        ("ghcr.io/team/app", JOBS, [DOCKER, ("ghcr.io", JOBS), ("ghcr.io", Implicit.OF_MACHINE)]),
+        ("r.example:5000/team/any", "", [DOCKER, ("r.example:5000", Implicit.OF_MACHINE)]),
+        ("ghcr.io/team/other", "", [("ghcr.io", Implicit.NONE)]),
+        ("ghcr.io/team/other", JOBS, [("ghcr.io", JOBS)]),
+        ("ghcr.io/team/other", "bm9ib2R5", [("ghcr.io", Implicit.NONE)]),
+        ("r.example:5000/other", "", [("r.example:5000", Implicit.NONE)]),
+        ("ghcr.io:5000/team/app", "", []),
+        ("r.example/team/app", "", []),
+        ("elsewhere.example/team/app", "", []),
+        ("127.0.0.1:5000/team/app", "", []),
+        (f"{ECR}/app", JOBS, [DOCKER]),
+        ("123456789012.dkr-ecr.eu-west-1.on.aws/app", JOBS, []),
+        ("public.ecr.aws/team/app", "", [DOCKER, ("public.ecr.aws", Implicit.NONE)]),
+    ],
+)
+@pytest.mark.ci
+def test_only_what_a_job_names_gets_this_machines_login(
+    store: Store, requested: list[Any], name: str, token: str, asked: list[Any]
+) -> None:
+    host, _, repository = name.partition("/")
+    client = Client(RegistryFront(store, Mock(), has_internet=False))
+    for _ in range(2):  # the second time, the refusal is remembered
+        headers = {"Authorization": f"Bearer login.{token}"}
+        assert client.get(f"/v2/{repository}/manifests/1", f"https://{host}", headers=headers).status_code in (403, 424)
+    assert requested == asked
+
+
+@pytest.mark.usefixtures("requested")
+def test_host_learns_what_the_registry_said(store: Store) -> None:
+    explain = Mock()
+    client = Client(RegistryFront(store, explain, has_internet=False))
+    content: Any = client.get("/v2/team/app/manifests/1", "https://ghcr.io", headers={"Authorization": "Bearer x"}).json
+    for text in (content["errors"][0]["message"], explain.call_args.args[1]):
+        assert "the registry ghcr.io denied access: go away. Log in" in text
+    assert list(map(str, store.problems())) == ["the registry ghcr.io denied access: go away"]
+
+
+def test_registry_exists_if_known_or_named(tmp_path: Path) -> None:
     ports: list[int] = []
-    front = RegistryFront(Store(tmp_path, None), ports.append, Mock())
+    store = Store(Blobs(tmp_path), (), {}, ports.append)
+    front = RegistryFront(store, Mock(), has_internet=False)
     names = ["registry-1.docker.io", ECR, "r.example", "api.ecr.eu-west-1.amazonaws.com", "ghcr.io.example"]
     assert list(filter(front.serves, names)) == names[:2]
-    for name in ("r.example:5000/a:1", "r.example:5000/b:1", "redis:7"):
-        front.publish(name)
+    store.expect(["r.example:5000/a", "r.example:5000/b", "docker.io/library/redis"], {})
     assert (list(filter(front.serves, names)), ports) == (names[:3], [5000])
 
 
 @pytest.mark.parametrize(
-    ("host", "egress", "words", "pulls"),
-    [
-        ("ghcr.io", False, "or deploy with --egress", 0),
-        ("ghcr.io", True, "could not pull ghcr.io/x/y:1: no route", 1),
-        ("ghcr.io:22", True, "is not in the embedded EC2", 0),
-        (ECR, True, "sends no request to AWS", 0),
-    ],
+    ("url", "is_relayed"),
+    [("r.example/files/a.zip", True), ("r.example/v2", False), ("r.example/v2/a/tags/list", False), (f"{ECR}/", False)],
 )
-def test_missing_image_has_a_remedy(host: str, egress: bool, words: str, pulls: int) -> None:
-    store, explain = Mock(can_pull=egress, was_started=False), Mock()
-    store.pull.side_effect = ImageError("no route")
-    client = Client(RegistryFront(store, Mock(), explain))
-    response = client.get("/v2/x/y/manifests/1", f"https://{host}", headers={"Authorization": "Bearer login."})
-    content: Any = response.json
-    message = content["errors"][0]["message"]
-    assert (response.status_code, store.pull.call_count, explain.call_args.args[1]) == (404, pulls, message)
-    assert words in message
-    assert f"`nomad-testkit image load {host}/x/y:1`" in message
-    store.start.assert_not_called()
-
-
-def test_failed_pull_is_tried_again_and_finished_one_is_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    skopeo, image = Mock(), Reference.parse("redis:7")
-    skopeo.copy.side_effect = [ImageError("no route"), None]
-    monkeypatch.setattr(Store, "start", Mock())
-    store = Store(tmp_path, skopeo)
-    with pytest.raises(ImageError, match="no route"):
-        store.pull(image, "c2VjcmV0")
-    store.pull(image, "c2VjcmV0")
-    store.pull(image, "c2VjcmV0")
-    assert skopeo.copy.call_count == 2
-    assert "c2VjcmV0" not in str(skopeo.copy.call_args)
-
-
-def test_pulls_for_hosts_get_no_login_of_this_machine() -> None:
-    assert pull_variables({"HTTPS_PROXY": "p", "REGISTRY_AUTH_FILE": "f", "AWS_PROFILE": "a"}) == {"HTTPS_PROXY": "p"}
-
-
-def test_missing_program_names_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(programs, "find", lambda name: None)
-    with pytest.raises(Ec2Error, match=r"need docker-registry and skopeo.*doctor --fix"):
-        require_programs()
+def test_site_that_shares_a_registrys_name_is_relayed(store: Store, url: str, is_relayed: bool) -> None:
+    front = RegistryFront(store, Mock(), has_internet=False)
+    host, _, path = url.partition("/")
+    client = Client(with_sites(Response("the API"), {}, lambda *_: [], front, Response("the site")))
+    assert (client.get(f"/{path}", f"https://{host}").text == "the site") is is_relayed
 
 
 @pytest.mark.parametrize("egress", [False, True])
-def test_without_programs_hosts_with_egress_pull_by_themselves(monkeypatch: pytest.MonkeyPatch, egress: bool) -> None:
+def test_without_skopeo_hosts_with_egress_pull_by_themselves(monkeypatch: pytest.MonkeyPatch, egress: bool) -> None:
     monkeypatch.setattr(programs, "find", lambda name: None)
-    assert RegistryFront(Mock(can_pull=egress), Mock(), Mock()).serves("ghcr.io") is not egress
+    assert RegistryFront(Mock(), Mock(), has_internet=egress).serves("ghcr.io") is not egress

@@ -10,8 +10,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from nomad_testkit.errors import ImageError, Lacking, UsageError
+from nomad_testkit.errors import Lacking, UsageError
 from nomad_testkit.targets.embedded.image_archives import archived_images, opened
+from nomad_testkit.targets.embedded.job_images import named_images
 from nomad_testkit.targets.embedded.registry import Registry, job_images, load_job_images
 from nomad_testkit.targets.embedded.target import EmbeddedTarget
 
@@ -105,12 +106,39 @@ def test_job_needs_the_images_that_it_pulls() -> None:
     assert list(map(str, job_images(tasks))) == ["redis:7", "quay.io/a/b:latest"]
 
 
-def test_an_engine_without_the_image_is_quoted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (docker := tmp_path / "docker").write_text("#!/bin/sh\necho No such image >&2; exit 1")
-    docker.chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    registry = Registry(Mock(spec=EmbeddedTarget, ec2=Mock()))
-    monkeypatch.setattr(registry, "_start", Mock())
-    monkeypatch.setattr(registry, "_from_registry", Mock(side_effect=ImageError("no answer")))
-    with pytest.raises(ImageError, match="docker: No such image"):
-        registry.load("quay.io/team/web:1")
+@pytest.mark.parametrize(
+    ("name", "task", "pattern", "image"),
+    [
+        ("a:${NOMAD_META_v}", {}, "docker.io/library/a", "a:1"),
+        ("a:${NOMAD_META_V}", {"Meta": {"v": "2"}}, "docker.io/library/a", "a:2"),
+        ("${AT}/a:${TAG}", {"Env": {"AT": "r.example", "TAG": "v${NOMAD_META_v}"}}, "r.example/a", "r.example/a:v1"),
+        ("a:${NOMAD_META_given}", {}, "docker.io/library/a", None),
+        ("a:${T}", {"Env": {"T": "1"}, "Templates": [{"Envvars": True}]}, "docker.io/library/a", None),
+        ("r.example/a-${attr.cpu.arch}@${DIGEST}", {}, "r.example/a-*", None),
+        ("${IMAGE}", {}, None, None),
+        ("${meta.registry}/a:1", {}, None, None),
+        ("r.${meta.domain}/a:1", {}, None, None),
+        ("r.example:${PORT}/a:1", {}, None, None),
+    ],
+)
+def test_variables_are_filled_if_the_job_decides_them(name: str, task: Any, pattern: Any, image: Any) -> None:
+    spec = {
+        "Meta": {"v": "1", "given": "made up"},
+        "ParameterizedJob": {"MetaRequired": ["given"]},
+        "TaskGroups": [{"Tasks": [{"Driver": "docker", "Config": {"image": name}, **task}]}],
+    }
+    found = [(one.pattern, one.image and str(one.image)) for one in named_images(spec)]
+    assert found == ([(pattern, image)] if pattern else [])
+
+
+def test_sidecars_have_images() -> None:
+    own = {"SidecarService": {}, "SidecarTask": {"Config": {"image": "r.example/envoy:1"}}}
+    services = [{"Connect": {"SidecarService": {}}}, {"Connect": own}, {"Connect": {"Native": True}}]
+    patterns = [one.pattern for one in named_images({"TaskGroups": [{"Services": services}]})]
+    assert patterns == ["docker.io/envoyproxy/envoy", "r.example/envoy"]
+
+
+@pytest.mark.parametrize(("password", "login"), [("secret", "dXNlcjpzZWNyZXQ="), ("${FROM_VAULT}", "")])
+def test_job_has_a_login_if_it_decides_it(password: str, login: str) -> None:
+    (named,) = named_images(job(("docker", {"image": "a", "auth": [{"username": "user", "password": password}]})))
+    assert named.login == login
