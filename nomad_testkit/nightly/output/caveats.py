@@ -7,16 +7,17 @@ from nomad_testkit.baseline.wording import checksum
 from nomad_testkit.downloads.agents.versions import never_run
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
+from nomad_testkit.nightly.output.skipped_jobs import by_cause, of_registries
 from nomad_testkit.report.closing import Remark
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.results.result import JOB
 from nomad_testkit.results.values import value_of
 from nomad_testkit.substitutions import stand_in_warnings
-from nomad_testkit.words import counted
+from nomad_testkit.words import counted, cut_end
 
 NOT_TESTED, NOT_COMPARED, THE_REAL_IMAGE = "not tested", "not compared", "the real image"
 _NO_ROLLOUT, _NOT_RELEASABLE = "no rollout", "not releasable"
-_LONGEST_TOPIC = 30
+_LONGEST_TOPIC, _LONGEST_CAUSE = 30, 70
 
 
 def caveats_of(run: ExampleRun, report: RunReport) -> list[Remark]:
@@ -38,9 +39,17 @@ def _caveats(run: ExampleRun, report: RunReport) -> Iterator[Remark]:
         which = verdict.missing[0] if len(verdict.missing) == 1 else f"{tests} of {', '.join(suites)}"
         yield Remark(_NOT_RELEASABLE, f"no result for {which}", tests)
     failed = {one.subject for one in verdict.failures if one.kind == JOB} if verdict else set()
-    if unjudged := [row.job for row in jobs if not (row.is_judged or row.job in failed)]:
-        topic = f"{len(unjudged)} of {counted(len(jobs), 'job')}"
-        yield Remark(NOT_TESTED, f"{topic}: {', '.join(unjudged)}", topic)
+    unjudged = [row for row in jobs if not (row.is_judged or row.job in failed)]
+    told = of_registries(verdict.failures if verdict else (), jobs)
+    entries = [failure.sentence for failure, _ in told]
+    for group in by_cause(unjudged):
+        count = f"{len(group.rows)} of {counted(len(jobs), 'job')}"
+        if not group.why:
+            yield Remark(NOT_TESTED, f"{count}: {group.names}", count)
+        elif not any(entry.startswith(group.why) for entry in entries):
+            remedy = f". {group.rows[0].remedy}" if group.rows[0].obstacle else ""
+            text = f"{count}: {group.names} ({group.response}{remedy})"
+            yield Remark(NOT_TESTED, text, f"{count} ({cut_end(group.why, _LONGEST_CAUSE)})")
     if run.no_rollout:
         yield Remark(_NO_ROLLOUT, run.no_rollout, "the rollout")
     if verdict:

@@ -221,8 +221,9 @@ def _why_failed(failures: Sequence[Objection]) -> str:
     if not failures:
         return "it has no verdict"
     if _are_only_untested(failures):
-        jobs = [one for one in failures if one.cause.results[0].kind == JOB]
-        what = counted(len(jobs), "job") if len(jobs) > 1 else (jobs or failures)[0].topic
+        of_jobs = [one for one in failures if one.cause.results[0].kind == JOB]
+        jobs = {(one.example, result.subject) for one in of_jobs for result in one.cause.results if result.kind == JOB}
+        what = counted(len(jobs), "job") if len(jobs) > 1 else (of_jobs or failures)[0].topic
         return f"nothing broke, but {what} cannot be judged"
     kinds = Counter(one.kind for one in failures)
     total = " and ".join(

@@ -11,6 +11,7 @@ from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
 from nomad_testkit.nightly.output.cause_first import cause_first
 from nomad_testkit.nightly.output.folding import once_for_all_groups, with_symptoms
+from nomad_testkit.nightly.output.skipped_jobs import of_other_causes, of_registries
 from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport
@@ -70,7 +71,12 @@ def grouped(report: RunReport, unmerged: Sequence[Result] = ()) -> Iterator[Fail
     """Yield a report's failures by cause. Many lost facts share one. `unmerged` are the results behind them."""
     results = failed_results(report)
     facts = {one.id: one for one in results if one.kind == FACT and one.differences}
-    for cause in causes(replace(report, failures=tuple(one for one in results if one.id not in facts))):
+    others = [one for one in results if one.id not in facts]
+    rows = news.job_rows(report)
+    for cause, replaced in [*of_registries(others, rows), *of_other_causes(others, rows)]:
+        others = [one for one in others if one not in replaced]
+        yield cause
+    for cause in causes(replace(report, failures=tuple(others))):
         yield _with_other_items(cause, unmerged)
     for line, differences in by_line(news.differences_of(facts.values())).items():
         lost = tuple(dict.fromkeys(one.result().id for one in differences))
