@@ -108,6 +108,11 @@ jobs:
         run: |
           as_root() { sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" "$@"; }
           as_root nomad-testkit doctor --fix
+      # For private images: a login that can only pull. This one needs `packages: read` in the permissions above.
+      # - name: Log in to the registry
+      #   run: echo "$TOKEN" | sudo --preserve-env docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
+      #   env:
+      #     TOKEN: ${{ github.token }}
       # `exec`, because a cancelled job signals only the step's own process. sudo passes the signal on.
       - name: Build, test and roll out
         id: night

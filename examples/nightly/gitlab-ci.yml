@@ -69,6 +69,9 @@ nomad-embedded:
       touch nomad-testkit.unpacked
     - export PATH="$PWD/.venv/bin:$PATH"
     - nomad-testkit doctor --fix
+    # For private images: a login that can only pull. A deploy token named gitlab-deploy-token, with only the scope
+    # read_registry, sets these variables.
+    # - echo "$CI_DEPLOY_PASSWORD" | skopeo login "$CI_REGISTRY" --username "$CI_DEPLOY_USER" --password-stdin
     # GitLab signals every process of a cancelled job.
     - nomad-testkit nightly
   # Every branch can read the archive. So it follows the sweep, which deletes AMIs that may have a secret.

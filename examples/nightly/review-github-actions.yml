@@ -1,5 +1,6 @@
 # .github/workflows/nomad-review.yml: judge a pull request against its base, on the runner and without an AWS account.
-# The job runs the pull request's code as root, also a fork's. So give it no secret, and no runner that outlives it.
+# The job runs the pull request's code as root, also a fork's. So give it no runner that outlives it, and no secret
+# but a login that can only pull images.
 name: nomad-review
 
 # No list of paths: a review finds out by itself what a change touches, and a required check has to run.
@@ -61,6 +62,14 @@ jobs:
           fi
       - name: Prepare the machine
         run: sudo --preserve-env env "PATH=$PWD/.venv/bin:$PATH" nomad-testkit doctor --fix --target embedded
+      # For private images: a login that can only pull. This one needs `packages: read` in the permissions above.
+      # - name: Log in to the registry
+      #   run: echo "$TOKEN" | sudo --preserve-env docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
+      #   env:
+      #     TOKEN: ${{ github.token }}
+      # For an image that the pull request builds: give it the name that its job uses. It needs no push.
+      # - name: Build the image
+      #   run: docker build --tag ghcr.io/team/app:1.2.0 .
       # `exec`, because a cancelled job signals only the step's own process. sudo passes the signal on.
       - name: Review the change
         timeout-minutes: 55

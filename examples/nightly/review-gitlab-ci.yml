@@ -66,6 +66,12 @@ nomad-review:
       fi
     - export PATH="$PWD/.venv/bin:$PATH"
     - nomad-testkit doctor --fix --target embedded
+    # For private images: a login that can only pull. A deploy token named gitlab-deploy-token, with only the scope
+    # read_registry, sets these variables.
+    # - echo "$CI_DEPLOY_PASSWORD" | skopeo login "$CI_REGISTRY" --username "$CI_DEPLOY_USER" --password-stdin
+    # For an image that the merge request builds: give it the name that its job uses. It needs no push.
+    # - apt-get -q install --yes podman
+    # - podman build --tag "$CI_REGISTRY_IMAGE/app:1.2.0" .
     # Only a pipeline for a merged result has the first. Either is an ancestor of the checkout, so a fork has it too.
     - base=${CI_MERGE_REQUEST_TARGET_BRANCH_SHA:-$CI_MERGE_REQUEST_DIFF_BASE_SHA}
     - nomad-testkit review --target embedded --base "$base"
