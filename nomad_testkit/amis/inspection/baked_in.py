@@ -12,6 +12,7 @@ from nomad_testkit.agents.configuration import read_files, values_in
 from nomad_testkit.amis.inspection.configuration import config_files, unit_files
 from nomad_testkit.amis.inspection.defects import PACKER_KEY, Defect
 from nomad_testkit.cluster.host import Host
+from nomad_testkit.ec2.machines.container_storage import STORAGE
 from nomad_testkit.errors import HostError
 from nomad_testkit.examples.login_key import public_line
 from nomad_testkit.files.scripts import script
@@ -19,7 +20,9 @@ from nomad_testkit.redaction.formats import IMAGE, SAMPLES, UUID, formats
 
 SEARCH_SECONDS = 300.0
 """For a search of the whole disk: a new EBS volume fetches each block from its snapshot."""
-_DISKS = "$({ echo /; df --local --output=target -x tmpfs -x devtmpfs -x squashfs | grep ^/; } | sort -u)"
+_MOUNTS = "df --local --output=target -x tmpfs -x devtmpfs -x squashfs | grep ^/"
+_DISKS = f"$({{ echo /; {_MOUNTS}; }} | grep -vxF /{STORAGE} | sort -u)"
+"""Without an embedded host's container images: their keys and state are not the host's."""
 _CONTROL = "/etc/passwd"
 """Every search must find this file, which proves that it has run."""
 
