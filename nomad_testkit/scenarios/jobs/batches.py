@@ -2,6 +2,7 @@
 
 import logging
 import math
+import os
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -23,16 +24,18 @@ _HELPERS_MIB = 40
 """The processes that Nomad and Docker run beside each task."""
 _ON_DISK = 1.25
 """The factor from an image's files to its space: files fill whole blocks, and Docker first stores the download."""
+_PULLED_PER_PROCESSOR = 3 * 2**30
+"""Bytes of images that clients unpack well within the five minutes that Nomad gives a pull and a deployment's task."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Footprint:
     """What one job takes of this machine, in bytes."""
 
-    memory: int = 0
-    allocations: int = 0
-    images: frozenset[str] = frozenset()
-    size: int = 0
+    memory: int
+    allocations: int
+    images: frozenset[str]
+    size: int
     """Of its images, on one client."""
 
 
@@ -66,22 +69,23 @@ class _Packer:
         self._jobs, self._clients = jobs, len(cluster.nomad_clients)
         self._footprints = {job.path: _footprint(cluster, job) for job in jobs}
         self._needed: dict[str, list[JobFile]] = {}
+        self._most_pulled = _PULLED_PER_PROCESSOR * (os.process_cpu_count() or 1)
         self.has_images = any(footprint.size for footprint in self._footprints.values())
 
     def first_batch(self, pending: Sequence[JobFile], room: MachineRoom) -> list[JobFile]:
         """List the jobs that run next: at least one."""
-        if self._fit(self._jobs, room):
+        if self._fit(self._jobs, pending, room):
             return list(pending)
         running: dict[str, JobFile] = {}
         for job in pending:
             more = running | {other.path: other for other in self._with_needed(job)}
-            if not running or self._fit(list(more.values()), room):
+            if not running or self._fit(list(more.values()), pending, room):
                 running = more
         return [job for job in pending if job.path in running]
 
     def is_short_of_space(self, pending: Sequence[JobFile], room: MachineRoom) -> bool:
         """Return whether the next batch would gain from the removal of earlier images."""
-        if not self.has_images or self._fit(self._jobs, room):
+        if not self.has_images or self._fit(self._jobs, pending, room):
             return False
         batch = self.first_batch(pending, replace(room, images=math.inf))
         return room.are_images_in_memory or self._image_bytes(with_needed(batch, self._jobs)) > room.images
@@ -91,11 +95,13 @@ class _Packer:
             self._needed[job.path] = with_needed([job], self._jobs)
         return self._needed[job.path]
 
-    def _fit(self, jobs: Sequence[JobFile], room: MachineRoom) -> bool:
+    def _fit(self, jobs: Sequence[JobFile], pending: Sequence[JobFile], room: MachineRoom) -> bool:
         images, memory = self._image_bytes(jobs), sum(self._footprints[job.path].memory for job in jobs)
         if room.are_images_in_memory:
             memory += images
-        return memory <= room.memory and images <= room.images
+        paths = {job.path for job in pending}
+        pulled = self._image_bytes([job for job in jobs if job.path in paths])
+        return memory <= room.memory and images <= room.images and pulled <= self._most_pulled
 
     def _image_bytes(self, jobs: Sequence[JobFile]) -> int:
         """Each client that gets an allocation has a copy, which jobs with the same images share."""
@@ -106,15 +112,25 @@ class _Packer:
 
 
 def _footprint(cluster: Cluster, job: JobFile) -> _Footprint:
-    if job.spec is None or job.obstacle:
-        return _Footprint()
+    """In a review, one version of a job takes the place of the other, but the images of both stay."""
+    versions = [_of_version(cluster, version.spec) for version in job.versions if version.spec and not version.obstacle]
+    sizes = {version.images: version.size for version in versions}
+    return _Footprint(
+        memory=max((version.memory for version in versions), default=0),
+        allocations=max((version.allocations for version in versions), default=0),
+        images=frozenset().union(*sizes),
+        size=sum(sizes.values()),
+    )
+
+
+def _of_version(cluster: Cluster, spec: Json) -> _Footprint:
     memory = allocations = 0
-    for group in job.spec.get("TaskGroups") or ():
-        count = len(cluster.nomad_clients) if job.spec.get("Type") in ("system", "sysbatch") else group.get("Count", 1)
+    for group in spec.get("TaskGroups") or ():
+        count = len(cluster.nomad_clients) if spec.get("Type") in ("system", "sysbatch") else group.get("Count", 1)
         allocations += count
         memory += count * sum(map(_memory_of, group.get("Tasks") or ()))
-    size = round(_ON_DISK * unpacked_size(cluster.target, job.spec))
-    return _Footprint(memory, allocations, frozenset(map(str, job_images(job.spec))), size)
+    size = round(_ON_DISK * unpacked_size(cluster.target, spec))
+    return _Footprint(memory, allocations, frozenset(map(str, job_images(spec))), size)
 
 
 def _memory_of(task: Json) -> int:

@@ -1,6 +1,8 @@
 """Which jobs run together on a machine that cannot hold all of them, and what a full disk does to their verdicts."""
 
+import os
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -39,6 +41,7 @@ class Machine:
         clients = [SimpleNamespace(run=self._run), SimpleNamespace(run=self._run)]
         self.cluster: Any = SimpleNamespace(has="embedded".__eq__, target=None, nomad_clients=clients)
         monkeypatch.setattr(capacity, "available_memory", lambda: memory * GIB)
+        monkeypatch.setattr(os, "process_cpu_count", lambda: 3)
         monkeypatch.setattr(batches, "unpacked_size", lambda *_: GIB)
         monkeypatch.setattr(machine_room, "Registry", lambda _: SimpleNamespace(images=lambda: ["a"] * self.used))
 
@@ -73,6 +76,10 @@ FOUR = [job(name) for name in "abcd"]
         pytest.param({"memory": 3}, [job("a"), job("b", gib=9), job("c")], "ac b", id="too large alone"),
         pytest.param({"memory": 3}, [job("a", "d"), *FOUR[1:]], "ad bc", id="a lookup"),
         pytest.param({"memory": 3}, [job("a"), job("b", "a"), job("c", "a"), job("d")], "ab c d", id="needed again"),
+        pytest.param({}, [job(name) for name in "abcdefghi"], "abcdefg hi", id="time to unpack"),
+        pytest.param({"disk": 3}, [replace(FOUR[0], earlier=job("a", image="old")), FOUR[1]], "a b", id="an update"),
+        pytest.param({"disk": 3}, [replace(FOUR[0], earlier=job("a")), FOUR[1]], "ab", id="the same image as before"),
+        pytest.param({"memory": 3}, [replace(FOUR[0], earlier=job("a", gib=2)), FOUR[1]], "a b", id="a larger base"),
         pytest.param({"memory": 3}, [*FOUR[:2], JobFile(Path("x"))], "abx", id="not parsed"),
     ],
 )
