@@ -2,6 +2,8 @@
 # Copies this checkout and the cached agents and images to a new machine's files, and installs there what the README's
 # first command installs: the machine will have no network.
 set -eu
+# The tox that runs this test has set it, and the new machine's would put its environment there.
+unset TOX_WORK_DIR
 new=$1/root
 cd "$(dirname "$0")/../../.."
 mkdir -p "$new/nomad_testkit" "$new/.cache/nomad-testkit"
