@@ -48,4 +48,4 @@ def test_a_docker_job_in_a_bridge_network() -> None:
     # The machine has no network, so the cache has to bring the AMI with Docker.
     with EmbeddedTarget.open(Settings(), progress=print) as target:
         target.own_image_for(Example.load("nomad-consul-docker-cluster"))
-    run_on("trixie", WITH_DOCKER, "busybox-static", "docker-registry", "skopeo")
+    run_on("trixie", WITH_DOCKER, "busybox-static", "skopeo")
