@@ -17,6 +17,14 @@ class _Map:
     of: Any
 
 
+@dataclass(frozen=True, slots=True)
+class _With:
+    """An object that has to have some of its fields."""
+
+    fields: dict[str, Any]
+    required: str
+
+
 def _fields(strings: str = "", integers: str = "", switches: str = "", /, **others: Any) -> dict[str, Any]:
     """Return the types of an object's fields. A list of one type stands for a list; durations are integers."""
     plain = ((strings, str), (integers, int), (switches, bool))
@@ -39,8 +47,8 @@ _NETWORK = _fields(
     "Mode Device CIDR IP Hostname",
     "MBits",
     DNS=_fields(Servers=[str], Searches=[str], Options=[str]),
-    ReservedPorts=[_PORT],
-    DynamicPorts=[_PORT],
+    ReservedPorts=[_With(_PORT, "Label Value")],
+    DynamicPorts=[_With(_PORT, "Label")],
     CNI=_fields(Args=_TEXTS),
 )
 _RESOURCES = _fields(
@@ -126,12 +134,13 @@ _TASK = _fields(
     **_PROCESS,
     **_RULES,
 )
+_VOLUME = _fields("Name Type Source AccessMode AttachmentMode", "", "ReadOnly Sticky PerAlloc")
 _GROUP = _fields(
     "Name",
     "Count ShutdownDelay MaxRunDuration StopAfterClientDisconnect MaxClientDisconnect",
-    Tasks=[_TASK],
+    Tasks=[_With(_TASK, "Name Driver")],
     Spreads=[_SPREAD],
-    Volumes=_Map(_fields("Name Type Source AccessMode AttachmentMode", "", "ReadOnly Sticky PerAlloc")),
+    Volumes=_Map(_With(_VOLUME, "Source")),
     RestartPolicy=_RESTART,
     Disconnect=_fields("Reconcile", "LostAfter StopOnClientAfter", "Replace"),
     ReschedulePolicy=_RESCHEDULE,
@@ -186,6 +195,11 @@ def is_too_deep(document: dict[str, Any]) -> bool:
 
 
 def _typed(value: Any, kind: Any, path: str) -> Any:
+    if isinstance(kind, _With):
+        fields = _typed(value, kind.fields, path)
+        if missing := [name for name in kind.required.split() if fields.get(name) in (None, "")]:
+            raise TypeError(f'expected "{missing[0]}" in "{path}", found none')
+        return fields
     expected: Any = kind if isinstance(kind, type) else type(kind)
     if expected is _Map:
         expected = dict

@@ -132,7 +132,7 @@ def test_a_groups_count_in_json(given: Mapping[str, Any], count: int) -> None:
         ('{"ID": "x", "Constraints": [null]}', 'expected an object at "Constraints[0]", found null'),
         ('{"ID": "x", "Meta": {"a": 1}}', 'expected a string at "Meta.a", found an integer'),
         ('{"ID": "x", "TaskGroups": [{"count": true}]}', 'an integer at "TaskGroups[0].Count", found true or false'),
-        ('{"ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [{}]}]}', 'a "Name" and a "Driver" in each task of'),
+        ('{"ID": "x", "TaskGroups": [{"Name": "g", "Tasks": [{}]}]}', 'expected "Name" in "TaskGroups[0].Tasks[0]"'),
         ('{"ID": "x", "Priority": NaN}', "expected a job in JSON, found NaN"),
         ('{"ID": "x", "Other": ' + "[" * 100 + "]" * 100 + "}", "nested too deeply"),
         ('{"job": ' + "[" * 100 + "]" * 100 + "}", "nested too deeply"),
