@@ -47,8 +47,8 @@ _NETWORK = _fields(
     "Mode Device CIDR IP Hostname",
     "MBits",
     DNS=_fields(Servers=[str], Searches=[str], Options=[str]),
-    ReservedPorts=[_With(_PORT, "Label Value")],
-    DynamicPorts=[_With(_PORT, "Label")],
+    ReservedPorts=[_With(_PORT, "Value")],
+    DynamicPorts=[_PORT],
     CNI=_fields(Args=_TEXTS),
 )
 _RESOURCES = _fields(

@@ -81,7 +81,7 @@ def _declare(found: RepositorySettings, folder: Path, settings: Settings, progre
     if isinstance(nomad, Path):
         progress("reading the jobs with Nomad's parser")
         jobs = [job for _, job in parsed_jobs(nomad, settings) if not isinstance(job, str)]
-    declared = declare(jobs) if isinstance(nomad, Path) else _WITHOUT_NOMAD
+    declared = declare(jobs, None, settings.nomad_version) if isinstance(nomad, Path) else _WITHOUT_NOMAD
     found.files[folder / FILE] = "\n".join([*_HEADER, *declared.lines(), ""])
     clients = counted(sum(client.count for client in declared.clients.values()), "client")
     place = ini_path(folder / FILE, found.root)

@@ -27,7 +27,7 @@ def copy_of(
     sharing.services, sharing.is_foreign = lambda *_: registered, lambda *_: has_original
     nomad = Mock(job_prefix="nomad-testkit-", namespace="dev", sharing=sharing)
     nomad.in_namespace.return_value.job_allocations.return_value = []
-    groups = [{"Name": "front", "Tasks": [{"Name": "server", **(task or {})}], **(group or {})}]
+    groups = [{"Name": "front", "Tasks": [{"Name": "server", "Driver": "exec", **(task or {})}], **(group or {})}]
     return Job(nomad, prepare(nomad, json.dumps({"ID": "shop", "TaskGroups": groups, **(job or {})})))
 
 

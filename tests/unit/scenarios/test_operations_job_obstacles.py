@@ -18,7 +18,7 @@ from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED
 from nomad_testkit.scenarios.jobs.proof import Proof
 from nomad_testkit.scenarios.jobs.sources import JobFile, read_jobs, refusal
 
-SPEC = {"ID": "web", "TaskGroups": [{"Name": "web", "Tasks": [{"Name": "web"}]}]}
+SPEC = {"ID": "web", "TaskGroups": [{"Name": "web", "Tasks": [{"Name": "web", "Driver": "exec"}]}]}
 
 
 def read(folder: Path, text: str, *, parses_hcl1: bool) -> JobFile:
