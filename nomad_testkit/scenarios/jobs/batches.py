@@ -14,7 +14,7 @@ from nomad_testkit.scenarios.jobs.sources import JobFile
 from nomad_testkit.targets.embedded.registry import job_images, unpacked_size
 lazy from nomad_testkit.cluster.cluster import Cluster
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("nomad_testkit.jobs")  # which is shown as progress
 
 Json = Mapping[str, Any]
 

@@ -7,14 +7,14 @@ import shlex
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from nomad_testkit.downloads.cache import ENVIRONMENT_VARIABLE
+from nomad_testkit.downloads.cache import ENVIRONMENT_VARIABLE, Cache
 from nomad_testkit.ec2.machines.container_storage import STORAGE
 from nomad_testkit.scenarios.jobs.outcome import NOT_JUDGED, WORKS, Outcome
 from nomad_testkit.targets.embedded import capacity
 from nomad_testkit.targets.embedded.registry import Registry
 lazy from nomad_testkit.cluster.cluster import Cluster
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("nomad_testkit.jobs")  # which is shown as progress
 
 _SPARE_MEMORY = 512 * 2**20
 """Bytes for the agents' growth, for Docker's pulls, and for the pages of the programs that run."""
@@ -66,6 +66,5 @@ def judge_disk(outcome: Outcome) -> Outcome | None:
     """Return the outcome of a job that has not started because the disk was full."""
     if outcome.state == WORKS or not _NO_SPACE.search(outcome.seen):
         return None
-    remedy = f"Free some space on the disk of the cache, or set {ENVIRONMENT_VARIABLE} to a directory on a larger one."
-    seen = f"{NO_ROOM}, since its disk is full: {outcome.seen}"
-    return Outcome(NOT_JUDGED, seen, failures=(NO_ROOM,), remedy=remedy)
+    remedy = f"free some space, or set {ENVIRONMENT_VARIABLE} to a directory on a larger disk"
+    return Outcome(NOT_JUDGED, f"{NO_ROOM}: the disk with {Cache().root} is full; {remedy}", failures=(NO_ROOM,))

@@ -42,6 +42,7 @@ JOB = """job "{name}" {{
 """
 """It reads all of its image, and then holds some memory."""
 ROW = re.compile(r"(?m)^nomad_testkit:   (\S+) +(works|fails|not judged) +(.*)")
+REMOVAL = "jobs: removing the images"
 WITHOUT_SYSTEMD = "[ ! -d /run/systemd ] || mount -t tmpfs tmpfs /run/systemd"
 """With it, the hosts would get a scope outside the limited cgroup."""
 SMALL_DISK = """
@@ -121,8 +122,7 @@ def night(folder: Path, upstream: Upstream, *, memory: int, preparation: Sequenc
         cgroups.destroy(Deadline.after(120))
     print(f"the night took {time.monotonic() - began:.0f} s, and {peak / GIB:.2f} GiB that could not be reclaimed")
     log = (folder / "repository/nomad-artifacts/pytest.log").read_text()
-    if process.returncode:
-        print(log)
+    print(log)
     return Night(process.returncode, log, peak)
 
 
@@ -133,7 +133,8 @@ def test_images_of_12_gib_and_tasks_of_9_gib_under_a_limit_of_8_gib(folder: Path
     assert found.states == dict.fromkeys(images, "works")
     assert found.status == 0
     assert 4 * GIB < found.peak < 8 * GIB
-    assert "removing the images" not in found.log
+    assert "jobs: a batch of" in found.log
+    assert REMOVAL not in found.log
 
 
 def test_images_that_do_not_fit_the_disk_together_or_alone(folder: Path, upstream: Upstream) -> None:
@@ -142,4 +143,5 @@ def test_images_that_do_not_fit_the_disk_together_or_alone(folder: Path, upstrea
     disk = SMALL_DISK.format(folder=folder, cache=Cache().root, free=SPARE + 400 * MIB, variable=ENVIRONMENT_VARIABLE)
     found = night(folder, upstream, memory=8 * GIB, preparation=[disk])
     assert found.states == {**dict.fromkeys(small, "works"), "huge": "not judged"}
-    assert "this machine has no room for its images, since its disk is full" in found.log
+    assert f"the disk with {folder}/cache is full" in found.log
+    assert REMOVAL in found.log

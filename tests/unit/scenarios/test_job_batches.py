@@ -128,8 +128,8 @@ def test_jobs_that_fill_the_disk_run_again_in_halves(monkeypatch):
     outcomes = judged(monkeypatch, machine, FOUR, outcome_of)
     assert " ".join(machine.events) == "abcd removal b removal cd removal d"
     assert [outcomes[name].state for name in "abcd"] == [WORKS, WORKS, WORKS, NOT_JUDGED]
-    assert outcomes["d"].seen.startswith("this machine has no room for its images, since its disk is full")
-    assert "NOMAD_TESTKIT_CACHE" in outcomes["d"].remedy
+    assert outcomes["d"].seen.startswith("this machine has no room for its images: the disk with /")
+    assert "is full; free some space, or set NOMAD_TESTKIT_CACHE" in outcomes["d"].seen
 
 
 def test_a_task_that_fills_its_own_directory_still_fails():
