@@ -2,8 +2,11 @@
 
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
+from nomad_testkit.ec2.registry.reference import Reference
+from nomad_testkit.ec2.registry.registries import can_stand_in
 from nomad_testkit.errors import UsageError
 from nomad_testkit.examples.declared import DeclaredCluster
 from nomad_testkit.examples.declared_text import lines_to_append, replacing_lines
@@ -16,6 +19,7 @@ from nomad_testkit.jobs.host_limits import HostCeilings, embedded_limits
 from nomad_testkit.jobs.lookups import data_read_by
 from nomad_testkit.jobs.search import files_among, job_configurations
 from nomad_testkit.jobs.specifications import specifications
+from nomad_testkit.jobs.task_configs import tasks_of, text_at
 from nomad_testkit.jobs.templates import TERRAFORM, template_kind, unrendered
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review, safe
 from nomad_testkit.onboarding.repository.parsed_jobs import find_nomad, parsed_jobs
@@ -85,6 +89,8 @@ def _why_skipped(job: Json, settings: Settings) -> list[str]:
     why = why_impossible(job)
     if settings.target == "embedded":
         why += embedded_limits(job, HostCeilings.of_this_machine())
+    if settings.target == "embedded" and not settings.egress:
+        why += [f"an embedded host cannot reach the registry {name}" for name in _own_registries(job)]
     if job["TaskGroups"] and not any(group["Count"] for group in job["TaskGroups"]):
         why.append("its count is 0")
     if (job.get("Periodic") or {}).get("Enabled") is False:
@@ -92,6 +98,18 @@ def _why_skipped(job: Json, settings: Settings) -> list[str]:
     if job.get("Multiregion"):
         why.append("multiregion needs Nomad Enterprise")
     return why
+
+
+def _own_registries(job: Json) -> list[str]:
+    """List the registries of a job for which the embedded EC2 cannot stand in, such as a service in Consul."""
+    found = set()
+    for task in (task for group in job["TaskGroups"] if group["Count"] for task in tasks_of(group)):
+        config = task.get("Config") or {}
+        with suppress(UsageError):  # such as a registry that only the client knows
+            image = Reference.parse(re.sub(r"\$\{[^}]*\}(?!.*/)", "1", text_at(config, "image")))
+            if not (can_stand_in(image) or config.get("load")):
+                found.add(image.registry)
+    return sorted(found)
 
 
 def _check_fit(

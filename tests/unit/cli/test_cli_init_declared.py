@@ -98,6 +98,9 @@ def test_inline_tables_are_replaced_with_all_their_values():
 UNRUNNABLE = {
     "privileged containers": job("a", "docker", task={"Config": {"privileged": True}}),
     "the runtime nvidia": job("a", "docker", task={"Config": {"runtime": "nvidia"}}),
+    "the registry hub.service.consul:5000": job(
+        "a", "docker", task={"Config": {"image": "hub.service.consul:5000/a:${TAG}"}}
+    ),
     "9 cores": job("a", task={"Resources": {"Cores": 9}}),
     "its count is 0": job("a", group={"Count": 0}),
     "periodic block is disabled": job("a", Type="batch", Periodic={"Enabled": False}),
