@@ -225,7 +225,7 @@ class Supervisor:
 
         launcher = machine_launcher(config.machine_namespaces)
         store = Store(Blobs(Path(config.container_folder)), launcher, config.machine_variables, listen)
-        front = RegistryFront(store, explain, has_internet=config.has_internet)
+        front = RegistryFront(store, explain, has_egress=config.egress)
         self._operations["image_folder"] = lambda: {"folder": config.container_folder}
         self._operations["offer_image"] = store.offer
         self._operations["expect_images"] = store.expect

@@ -40,15 +40,15 @@ _WITHOUT_ZSTD = re.compile(r"docker/(1?\d|20)\.")
 class RegistryFront:
     """A WSGI application for the hosts. `explain` gets the address of a host that lacks an image, and the reason."""
 
-    def __init__(self, store: Store, explain: Callable[[str, str], None], *, has_internet: bool) -> None:
-        self._store, self._explain, self._has_internet = store, explain, has_internet
+    def __init__(self, store: Store, explain: Callable[[str, str], None], *, has_egress: bool) -> None:
+        self._store, self._explain, self._has_egress = store, explain, has_egress
 
     def serves(self, host: str) -> bool:
-        """Return whether a host name is that of a registry."""
-        if is_known(host):
-            # On a machine that cannot fetch for them, hosts with egress go to the real registry.
-            return not (self._has_internet and programs.missing(*PROGRAMS))
-        return self._store.has_registry(host)
+        """Return whether a name is a registry's. With egress, hosts go to one that this machine cannot use."""
+        if not (is_known(host) or self._store.has_registry(host)):
+            return False
+        # A host may trust a certificate, or accept plain HTTP, where this machine does not.
+        return not (self._has_egress and (self._store.is_out_of_reach(host) or programs.missing(*PROGRAMS)))
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         return self._respond(Request(environ))(environ, start_response)

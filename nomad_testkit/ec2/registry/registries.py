@@ -14,6 +14,7 @@ _KNOWN = re.compile(
 )
 _NOT_RESOLVED = re.compile(r"[^.]*|[0-9.]+|.*\.(localhost|local|consul)")
 """Host names that a host does not look up at the cloud's resolver."""
+_OF_INSTANCE = re.compile(r".*\.(ec2\.internal|compute\.internal|compute(-1)?\.amazonaws\.com)")
 _HTTP = 80
 
 
@@ -28,5 +29,5 @@ def is_in_aws(host: str) -> bool:
 
 
 def can_stand_in(image: Reference) -> bool:
-    """Return whether hosts would ask the cloud for an image."""
-    return not _NOT_RESOLVED.fullmatch(image.host) and image.port != _HTTP
+    """Return whether hosts would ask the cloud for an image, and its registry is not one of them."""
+    return not (_NOT_RESOLVED.fullmatch(image.host) or _OF_INSTANCE.fullmatch(image.host)) and image.port != _HTTP

@@ -80,6 +80,13 @@ class Store:
         """Return whether a job or a loaded image names a registry on this host."""
         return any(registry.partition(":")[0] == host for registry in self._registries)
 
+    def is_out_of_reach(self, host: str) -> bool:
+        """Return whether this machine has failed to reach a registry, and the cloud has none of its images."""
+        with self._lock:
+            images = [*self._loaded, *(image for image, _, _ in self._fetched)]
+            has_failed = any(problem.image.host == host for _, problem in self._unreachable.values())
+        return has_failed and all(image.host != host for image in images)
+
     def _add_registry(self, registry: str) -> None:
         port = int(registry.partition(":")[2] or _HTTPS)
         if port not in self._ports:
@@ -192,7 +199,8 @@ class Store:
             now = time.monotonic()
             fetch.expires = now + max(_LEAST_SECONDS, _WAITS_PER_TRY * (now - start))
             if result.kind is ProblemKind.UNREACHABLE and self._unreachable.get(image.registry, (0.0,))[0] < now:
-                self._unreachable[image.registry] = fetch.expires, result
+                with self._lock:
+                    self._unreachable[image.registry] = fetch.expires, result
         fetch.result.set_result(result)
 
     def _from_first_source(self, image: Reference, login: str) -> tuple[StoredImage, str]:

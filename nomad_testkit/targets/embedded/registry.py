@@ -1,5 +1,6 @@
 """The container images of an embedded EC2, whose hosts pull them under their usual names."""
 
+import logging
 import os
 import re
 from collections.abc import Mapping
@@ -150,7 +151,7 @@ def load_job_images(target: Source, job: Mapping[str, Any], progress: Progress, 
 
 def unpacked_size(target: Source, job: Mapping[str, Any]) -> int:
     """Fetch a job's images, and estimate the bytes that they take on a host; 0 if that is unknown."""
-    return load_job_images(target, job, lambda line: None)
+    return load_job_images(target, job, logging.getLogger(__name__).info)
 
 
 def image_problems(target: Source) -> list[Problem]:

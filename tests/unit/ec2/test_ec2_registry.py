@@ -179,7 +179,7 @@ def test_only_what_a_job_names_gets_this_machines_login(
     store: Store, requested: list[Any], name: str, token: str, asked: list[Any]
 ) -> None:
     host, _, repository = name.partition("/")
-    client = Client(RegistryFront(store, Mock(), has_internet=False))
+    client = Client(RegistryFront(store, Mock(), has_egress=False))
     for _ in range(2):  # the second time, the refusal is remembered
         headers = {"Authorization": f"Bearer login.{token}"}
         assert client.get(f"/v2/{repository}/manifests/1", f"https://{host}", headers=headers).status_code in (403, 424)
@@ -189,7 +189,7 @@ def test_only_what_a_job_names_gets_this_machines_login(
 @pytest.mark.usefixtures("requested")
 def test_host_learns_what_the_registry_said(store: Store) -> None:
     explain = Mock()
-    client = Client(RegistryFront(store, explain, has_internet=False))
+    client = Client(RegistryFront(store, explain, has_egress=False))
     content: Any = client.get("/v2/team/app/manifests/1", "https://ghcr.io", headers={"Authorization": "Bearer x"}).json
     for text in (content["errors"][0]["message"], explain.call_args.args[1]):
         assert "the registry ghcr.io denied access: go away. Log in" in text
@@ -199,7 +199,7 @@ def test_host_learns_what_the_registry_said(store: Store) -> None:
 def test_registry_exists_if_known_or_named(tmp_path: Path) -> None:
     ports: list[int] = []
     store = Store(Blobs(tmp_path), (), {}, ports.append)
-    front = RegistryFront(store, Mock(), has_internet=False)
+    front = RegistryFront(store, Mock(), has_egress=False)
     names = ["registry-1.docker.io", ECR, "r.example", "api.ecr.eu-west-1.amazonaws.com", "ghcr.io.example"]
     assert list(filter(front.serves, names)) == names[:2]
     store.expect(["r.example:5000/a", "r.example:5000/b", "docker.io/library/redis"], {})
@@ -211,7 +211,7 @@ def test_registry_exists_if_known_or_named(tmp_path: Path) -> None:
     [("r.example/files/a.zip", True), ("r.example/v2", False), ("r.example/v2/a/tags/list", False), (f"{ECR}/", False)],
 )
 def test_site_that_shares_a_registrys_name_is_relayed(store: Store, url: str, is_relayed: bool) -> None:
-    front = RegistryFront(store, Mock(), has_internet=False)
+    front = RegistryFront(store, Mock(), has_egress=False)
     host, _, path = url.partition("/")
     client = Client(with_sites(Response("the API"), {}, lambda *_: [], front, Response("the site")))
     assert (client.get(f"/{path}", f"https://{host}").text == "the site") is is_relayed
@@ -220,4 +220,18 @@ def test_site_that_shares_a_registrys_name_is_relayed(store: Store, url: str, is
 @pytest.mark.parametrize("egress", [False, True])
 def test_without_skopeo_hosts_with_egress_pull_by_themselves(monkeypatch: pytest.MonkeyPatch, egress: bool) -> None:
     monkeypatch.setattr(programs, "find", lambda name: None)
-    assert RegistryFront(Mock(), Mock(), has_internet=egress).serves("ghcr.io") is not egress
+    assert RegistryFront(Store(Mock(), (), {}, Mock()), Mock(), has_egress=egress).serves("ghcr.io") is not egress
+
+
+@pytest.mark.parametrize("egress", [False, True])
+def test_unreachable_registry_is_tried_once_and_left_to_hosts_with_egress(
+    store: Store, requested: list[Any], monkeypatch: pytest.MonkeyPatch, egress: bool
+) -> None:
+    images = [Reference.parse(f"r.example:5000/team/{name}") for name in "ab"]
+    manifest = Mock(side_effect=FetchError(Problem(images[0], ProblemKind.UNREACHABLE, "timeout")))
+    monkeypatch.setattr(Skopeo, "manifest", manifest)
+    assert [store.get(image, "") for image in images] == [
+        Problem(image, ProblemKind.UNREACHABLE, "timeout") for image in images
+    ]
+    assert (manifest.call_count, requested) == (1, [DOCKER, DOCKER])
+    assert RegistryFront(store, Mock(), has_egress=egress).serves("r.example") is not egress

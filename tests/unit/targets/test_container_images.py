@@ -100,6 +100,7 @@ def test_job_needs_the_images_that_it_pulls() -> None:
         ("docker", {"image": "app:${meta.version}"}),
         ("docker", {"image": "own:1", "load": "own.tar"}),
         ("docker", {"image": "localhost:5000/a"}),
+        ("docker", {"image": "ip-172-31-0-4.ec2.internal:5000/a"}),
         ("docker", None),
         ("qemu", {"image": "disk"}),
     )
