@@ -16,8 +16,8 @@ _DRIVERS = ("docker", "podman", "containerd-driver")
 _VARIABLE = re.compile(r"\$\{([^}]*)\}")
 _UNKNOWN = "0unknown0"
 """In place of a value that only the client has; it is valid in each part of a name."""
-_ENVOY = "envoyproxy/envoy:v${NOMAD_envoy_version}"
-"""Nomad's default for sidecars and gateways."""
+ENVOY = "docker.io/envoyproxy/envoy"
+"""The repository of Nomad's default image for sidecars and gateways. Consul chooses its tag."""
 _OF_CONNECT = ("${meta.connect.sidecar_image}", "${meta.connect.gateway_image}")
 
 
@@ -77,7 +77,9 @@ def _filled(text: str, values: Mapping[str, str]) -> str:
 
 def _named(config: Json, values: Mapping[str, str]) -> NamedImage | None:
     written = str(config.get("image") or "")
-    name = re.sub(r"^(docker|https)://", "", _filled(_ENVOY if written in _OF_CONNECT else written, values))
+    if written in _OF_CONNECT:
+        return NamedImage(ENVOY, None)
+    name = re.sub(r"^(docker|https)://", "", _filled(written, values))
     if _UNKNOWN in re.split("[/:@]", name)[0] and ("/" in name or name.startswith(_UNKNOWN)):
         return None  # it may be in any registry
     try:
