@@ -156,3 +156,8 @@ def test_unreachable_registry_is_named(fetch: Fetch, upstream: Upstream) -> None
 def test_image_in_dockers_first_format_is_converted(fetch: Fetch, upstream: Upstream, tmp_path: Path) -> None:
     upstream.push(version(tmp_path, "old"), "team/old:1", "--format", "v2s1")
     assert [manifest.is_legacy for manifest in fetch("quay.io/team/old:1").manifests.values()] == [False]
+
+
+def test_denial_is_understood_before_it_is_masked(fetch: Fetch) -> None:
+    with pytest.raises(FetchError, match="denied access: "):
+        fetch(f"{PRIVATE}/team/secret:1")
