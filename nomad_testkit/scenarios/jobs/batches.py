@@ -24,8 +24,8 @@ _HELPERS_MIB = 40
 """The processes that Nomad and Docker run beside each task."""
 _ON_DISK = 1.25
 """The factor from an image's files to its space: files fill whole blocks, and Docker first stores the download."""
-_PULLED_PER_PROCESSOR = 3 * 2**30
-"""Bytes of images that clients unpack well within the five minutes that Nomad gives a pull and a deployment's task."""
+_PULLED_PER_PROCESSOR = 2 * 2**30
+"""Bytes of images that clients unpack well within a job's time to start. They unpack all at once, so none is early."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -132,7 +132,7 @@ def test_images_of_12_gib_and_tasks_of_9_gib_under_a_limit_of_8_gib(folder: Path
     found = night(folder, upstream, memory=8 * GIB)
     assert found.states == dict.fromkeys(images, "works")
     assert found.status == 0
-    assert 4 * GIB < found.peak < 8 * GIB
+    assert GIB < found.peak < 8 * GIB
     assert "jobs: a batch of" in found.log
     assert REMOVAL not in found.log
 

@@ -76,7 +76,7 @@ FOUR = [job(name) for name in "abcd"]
         pytest.param({"memory": 3}, [job("a"), job("b", gib=9), job("c")], "ac b", id="too large alone"),
         pytest.param({"memory": 3}, [job("a", "d"), *FOUR[1:]], "ad bc", id="a lookup"),
         pytest.param({"memory": 3}, [job("a"), job("b", "a"), job("c", "a"), job("d")], "ab c d", id="needed again"),
-        pytest.param({}, [job(name) for name in "abcdefghi"], "abcdefg hi", id="time to unpack"),
+        pytest.param({}, [job(name) for name in "abcdefghi"], "abcd efgh i", id="time to unpack"),
         pytest.param({"disk": 3}, [replace(FOUR[0], earlier=job("a", image="old")), FOUR[1]], "a b", id="an update"),
         pytest.param({"disk": 3}, [replace(FOUR[0], earlier=job("a")), FOUR[1]], "ab", id="the same image as before"),
         pytest.param({"memory": 3}, [replace(FOUR[0], earlier=job("a", gib=2)), FOUR[1]], "a b", id="a larger base"),
