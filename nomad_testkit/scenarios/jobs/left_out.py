@@ -5,6 +5,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 
+from nomad_testkit.scenarios.jobs.batches import batches
 from nomad_testkit.scenarios.jobs.outcome import FAILS
 from nomad_testkit.scenarios.jobs.proof import Proof, prove
 from nomad_testkit.scenarios.jobs.rows import Row
@@ -39,9 +40,9 @@ class WithLeftOutJobs(ProvedJobs):
         prove(self._cluster, [proof for proof in unfinished if not proof.done], max(left, PATIENCE))
 
     def _start_left_out(self) -> None:
-        files = self._options.left_out
+        files = next(batches(self._cluster, self._options.left_out))
         self._options = replace(self._options, left_out=())
-        logger.info("jobs: starting the %d that were left out, since a job may need one of them", len(files))
+        logger.info("jobs: starting %d that were left out, since a job may need one of them", len(files))
         others = ProvedJobs(self._cluster, "", 0, PATIENCE, self._options.only_for(()))
         others.is_reported = True
         self._stack.enter_context(others.running(files)).prove_first()

@@ -199,7 +199,8 @@ def _template(job: JobFile, kind: str) -> Outcome:
 
 def _skipped(job: JobFile, why: str, remedy: str) -> Outcome:
     """Such a job is called by its file's name, which the files in other directories may have too."""
-    return Outcome(NOT_JUDGED, f"{why}; {remedy} ({job.path})", failures=(f"{job.path}: {why}",))
+    seen = f"{why}; {remedy} ({job.path})"
+    return Outcome(NOT_JUDGED, seen, failures=(f"{job.path}: {why}",), reason=f"{why}; {remedy}")
 
 
 def refusal(error: Exception) -> Outcome:

@@ -56,6 +56,7 @@ class Submission:
     is_update: bool = False
     """Whether its file replaces the version that `job` runs."""
     _may_shrink: bool = True
+    _had_room: bool = True
     _is_refused: bool = False
     _edits: frozenset[str] = frozenset()
     _first: tuple[str, Json] | None = field(default=None, repr=False)
@@ -85,19 +86,34 @@ class Submission:
         return f"{name} with {self.source.environment}" if self.source and self.source.environment else name
 
     @property
-    def is_shrunk(self) -> bool:
-        """Whether the test has lowered one of its counts."""
-        return bool(self._counts)
+    def is_short_of_room(self) -> bool:
+        """Whether the test's cluster is too small for its counts, or for any update of the version before."""
+        return bool(self._counts) or not self._had_room
 
     def successor(self, file: JobFile) -> Submission:
         """Return the submission that updates this one's job to another file. Raises as `Job.stop`."""
         while self._runs:
             self._runs.pop().stop()
         # Declared clients that had room for the old version stand for production, which needs room for the new one.
-        may_shrink = self.is_shrunk or not declared_example(self.cluster)
+        may_shrink = bool(self._counts) or not declared_example(self.cluster)
         return Submission(
-            self.cluster, file, self.job, is_update=True, _may_shrink=may_shrink, _submitted=self._submitted
+            self.cluster,
+            file,
+            self.job,
+            is_update=True,
+            _may_shrink=may_shrink,
+            _had_room=self._has_room_for_update(),
+            _submitted=self._submitted,
         )
+
+    def _has_room_for_update(self) -> bool:
+        """Return whether Nomad could place an update that changes nothing but a meta key, with its canaries."""
+        if self.job is None:
+            return True
+        with suppress(AgentApiError):  # then an update without a place fails
+            meta = {**(self.job.spec.get("Meta") or {}), f"{JOB_PREFIX}plan": "1"}
+            return not self._plan(self.job.spec | {"Meta": meta}).get("FailedTGAllocs")
+        return True
 
     def is_only_refused_as_update(self) -> bool:
         """Return whether Nomad has refused it as an update, and would accept it as a new job."""

@@ -96,7 +96,7 @@ class UpdatedJobs(WithLeftOutJobs):
                     self.rows.remove(way.row)
             due = {way.file.path: way for way in ways if way.row.before is None}
             for wave in in_order([way.file for way in due.values()]):
-                self._deploy([due[file.path] for file in wave])
+                self._deploy([due[file.path].row for file in wave])
         for row in self.rows:
             traffic.judge(row)
         self._prove_users(working)
@@ -161,17 +161,15 @@ class UpdatedJobs(WithLeftOutJobs):
             proof.deploys = job.version
         return proof
 
-    def _deploy(self, wave: Sequence[_Way]) -> None:
+    def _deploy(self, rows: Sequence[UpdateRow]) -> None:
         """Submit and prove jobs that do not wait for each other."""
-        rows = [way.row for way in wave]
         if updates := [row.submission.name for row in rows if row.submission.is_update]:
             logger.info("jobs: updating %s", ", ".join(updates))
         self._submit_all(rows)
         refused = [row for row in rows if row.before and row.submission.is_only_refused_as_update()]
         self._prove_before(rows)
         unplaced = [row for row in rows if row.submission.is_update and self._why_unplaced(row)]
-        objected = [way for way in wave if way.row in (*refused, *unplaced)]
-        objections = {way.row.submission.name: self._objection(way.row, way.old) for way in objected}
+        objections = {row.submission.name: self._objection(row) for row in (*refused, *unplaced)}
         # An accepted objection must not leave the new version untested.
         for row in (*refused, *unplaced):
             is_excused = objections[row.submission.name] is None
@@ -190,17 +188,15 @@ class UpdatedJobs(WithLeftOutJobs):
         is_waiting = row.watched and row.before and row.before.state == NOT_JUDGED
         return proof.why_unplaced if proof and is_waiting else ""
 
-    def _objection(self, row: Row, old: Row | None) -> Outcome | None:
+    def _objection(self, row: Row) -> Outcome | None:
         """Return why Nomad does not carry out an update; None if the test's small cluster may be the cause."""
         assert row.before is not None
         if not (why := self._why_unplaced(row)):
             seen = f"Nomad refuses its update: {row.before.seen.removeprefix('Nomad rejects it: ')}"
             return Outcome(FAILS, seen, failures=(value_of(seen),), remedy=_STOP_FIRST)
-        is_declared = declared_example(self._cluster) is not None
-        had_canaries = bool(old and old.watched and _has_canaries(old.watched.spec))
-        if row.submission.is_shrunk or (had_canaries and not is_declared):
+        if row.submission.is_short_of_room:
             return None
-        remedy = f"{_STOP_FIRST} {_MORE_ROOM}" if is_declared else _STOP_FIRST
+        remedy = f"{_STOP_FIRST} {_MORE_ROOM}" if declared_example(self._cluster) else _STOP_FIRST
         seen = f"Nomad cannot place its update: {why}"
         return Outcome(FAILS, seen, failures=("Nomad cannot place its update",), remedy=remedy)
 
@@ -240,7 +236,3 @@ def _concluded(row: UpdateRow, objection: Outcome | None) -> Outcome:
         return replace(own, state=FAILS, seen=objection.seen, failures=objection.failures, remedy=objection.remedy)
     seen = f"{objection.seen}; nor does it work if it is stopped first: {own.reason or own.seen}"
     return Outcome(FAILS, seen, failures=(*objection.failures, *(own.failures or [value_of(own.seen)])))
-
-
-def _has_canaries(spec: Mapping[str, Any]) -> bool:
-    return any((group.get("Update") or {}).get("Canary") for group in spec["TaskGroups"])

@@ -65,6 +65,10 @@ def test_an_update_fails_where_a_fresh_start_works(
             job("port", script, top=one + update(more), group=static)
             for script, more in ((IDLE, ""), (NEW, "canary = 1"))
         ),
+        "cramped": tuple(
+            job("cramped", script, top=one + update("canary = 1"), group=static.replace("18080", "18081"))
+            for script in (IDLE, NEW)
+        ),
         "data": (migrating(f"touch {flag}"), migrating(f"[ ! -e {flag} ] || ! echo the table exists >&2")),
         "canary": tuple(job("canary", script, top=update("canary = 1"), group="count = 2") for script in (IDLE, NEW)),
         "patient": tuple(job("patient", script, top='update {\n min_healthy_time = "4m"\n}') for script in (IDLE, NEW)),
@@ -85,7 +89,7 @@ def test_an_update_fails_where_a_fresh_start_works(
     }
     assert not unexplained(rows, causes)
     assert "stop the job before" in rows["kind"].remedy
-    assert [name for name, row in rows.items() if row.why_fresh] == ["mended"]
+    assert [name for name, row in rows.items() if row.why_fresh] == ["cramped", "mended"]
     assert not {*versions} & {one["ID"] for one in nomad_cluster.nomad.get("/v1/jobs")}
 
 

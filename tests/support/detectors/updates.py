@@ -89,7 +89,7 @@ class Review:
     def __init__(self, base: Sequence[JobFile], branch: Sequence[JobFile], script: Mapping[str, Any] = {}) -> None:
         marked, deleted = paired(branch, [replace(file, folder=Path("/base")) for file in base])
         self.files, self.script, self.steps = [*marked, *deleted], dict(script), list[str]()
-        self.options, self.is_declared, self.is_shrunk = JobOptions(), True, False
+        self.options, self.is_declared, self.is_short_of_room = JobOptions(), True, False
         self.losses: dict[str, int] = {}
         self.failing_checks: dict[str, str] = {}
 
@@ -98,7 +98,7 @@ class Review:
         step = f"{'update' if is_update else 'start'} {spec['ID']} {spec['Meta']['v']}"
         job = stub(spec=spec, step=step, allocations=list)
         own = stub(source=file, key=file.key, job=job, notes=[], moves=[], excuse="", warnings=(), is_update=is_update)
-        own.configure_mock(name=spec["ID"], is_shrunk=self.is_shrunk, started=lambda: job)
+        own.configure_mock(name=spec["ID"], is_short_of_room=self.is_short_of_room, started=lambda: job)
 
         def submit(*_: Any) -> None:
             self.steps.append(step)
@@ -187,15 +187,13 @@ def reviews() -> Cases:
     unset = JobFile(Path("web.nomad.hcl"), obstacle=Outcome(NOT_JUDGED, "its variable tag has no value"))
     yield Review([file_of("web")], [unset]).shows("a variable is lost", "web.nomad.hcl", FAILS, "no value", "")
 
-    unplaced, canary = {"update web new": UNPLACED}, {"Update": {"MaxParallel": 1, "Canary": 1}}
+    unplaced = {"update web new": UNPLACED}
     yield _edited(unplaced).shows("it has no place", "web", FAILS, "cannot place its update: reserved port")
-    yield _edited(unplaced, **canary).shows("no declared client for a canary", "web", FAILS, "its declared clients")
-    (small := _edited(unplaced, **canary)).is_declared = False
-    yield small.shows("a small cluster has no room for canaries", "web", WORKS, "no room for its update")
+    yield _edited(unplaced).shows("no declared client for a canary", "web", FAILS, "its declared clients")
     (first := _edited(unplaced)).is_declared = False
     yield first.shows("its first canary has no room", "web", FAILS, "cannot place its update")
-    (shrunk := _edited(unplaced)).is_shrunk = True
-    yield shrunk.shows("its count was lowered", "web", WORKS, "no room for its update")
+    (small := _edited(unplaced)).is_short_of_room = True
+    yield small.shows("no update has room", "web", WORKS, "no room for its update")
 
     for moment in ("before", "after"):
         (checked := _edited()).options = JobOptions(checks={"web": Path("web.sh")})
