@@ -24,6 +24,7 @@ from nomad_testkit.jobs.templates import TERRAFORM, template_kind, unrendered
 from nomad_testkit.onboarding.obstacles.review import Remedy, Review, safe
 from nomad_testkit.onboarding.repository.parsed_jobs import find_nomad, parsed_jobs
 from nomad_testkit.settings import Settings
+from nomad_testkit.targets.embedded.job_images import ENVOY, named_images
 from nomad_testkit.words import counted, cut_end
 
 _WIDTH = 200
@@ -143,6 +144,8 @@ def _note_doubts(review: Review, declared: DeclaredCluster, jobs: Mapping[Path, 
         if constraints := constraints_left_to_nomad(job):
             listed = " and ".join(map(str, constraints))
             review.note(f"a night skips {review.path(file)} unless the test's hosts meet {listed}")
+        if any(image.pattern == ENVOY for image in named_images(job)):
+            review.note(f"{review.path(file)}: a night skips it unless this machine can pull {ENVOY}, for Connect")
 
 
 def _check_artifacts(review: Review, settings: Settings, jobs: Mapping[Path, Json]) -> set[Path]:

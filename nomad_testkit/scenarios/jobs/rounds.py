@@ -6,10 +6,9 @@ from dataclasses import dataclass, replace
 
 from nomad_testkit.events import JobEvent
 from nomad_testkit.scenarios.jobs.batches import batches
-from nomad_testkit.scenarios.jobs.images import judge_images
 from nomad_testkit.scenarios.jobs.machine_room import NO_ROOM, judge_disk, remove_images
 from nomad_testkit.scenarios.jobs.options import JobOptions
-from nomad_testkit.scenarios.jobs.outcome import FAILS, NOT_JUDGED, WORKS
+from nomad_testkit.scenarios.jobs.outcome import FAILS, WORKS
 from nomad_testkit.scenarios.jobs.proof import STARTS
 from nomad_testkit.scenarios.jobs.rows import Row, none_judged, require_none_failed, require_share_judged
 from nomad_testkit.scenarios.jobs.selection import needs, with_needed
@@ -81,9 +80,6 @@ class Rounds:
         with UpdatedJobs(self.cluster, "", self.settle, STARTS, options).running(files) as proved:
             proved.prove_first()
         rows = [row for row in proved.rows if row.submission.source in pending]
-        for row in rows:
-            if row.watched and row.before and row.before.state == NOT_JUDGED:
-                row.before = judge_images(self.cluster, row.watched.spec) or row.before
         for row in rows:
             if row.before and (full := judge_disk(row.before)) and self.cluster.has("embedded"):
                 row.before = full

@@ -21,6 +21,7 @@ from nomad_testkit.scenarios.jobs.excuses import (
     reads_computed_path,
     starts_from_values,
 )
+from nomad_testkit.scenarios.jobs.images import judge_images
 from nomad_testkit.scenarios.jobs.limits import exceeded_limits
 from nomad_testkit.scenarios.jobs.markers import Markers
 from nomad_testkit.scenarios.jobs.misfits import judge_drivers, judge_fit
@@ -206,6 +207,8 @@ class ProvedJobs:
         specs = [row.submission.job.spec for row in unjudged if row.submission.job]
         for row in proved:
             self._conclude_first(row, specs)
+            if row.watched and _state(row.before) == NOT_JUDGED:
+                row.before = judge_images(self._cluster, row.watched.spec) or row.before
 
     def _note_unprovided(self) -> None:
         read = [(row, file.spec) for row in self.rows if (file := row.submission.source) and file.spec]
