@@ -11,14 +11,14 @@ from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.output import news
 from nomad_testkit.nightly.output.cause_first import cause_first
 from nomad_testkit.nightly.output.folding import once_for_all_groups, with_symptoms
-from nomad_testkit.nightly.output.skipped_jobs import of_other_causes, of_registries
+from nomad_testkit.nightly.output.skipped_jobs import of_equal_jobs, of_other_causes, of_registries
 from nomad_testkit.report.causes import Failure, causes, failed_results
 from nomad_testkit.report.closing import Objection
 from nomad_testkit.report.model import RunReport
 from nomad_testkit.report.words import short
 from nomad_testkit.results.coverage import Item
 from nomad_testkit.results.result import DEFECT, ERROR, FACT, FINDING, INPUT, JOB, LOSS_REMEDY, STEP, TEST, Result
-from nomad_testkit.words import cut_end
+from nomad_testkit.words import counted, cut_end
 
 _LONGEST_TOPIC = 60
 _REMEDY = "remedy: "
@@ -73,7 +73,7 @@ def grouped(report: RunReport, unmerged: Sequence[Result] = ()) -> Iterator[Fail
     facts = {one.id: one for one in results if one.kind == FACT and one.differences}
     others = [one for one in results if one.id not in facts]
     rows = news.job_rows(report)
-    for cause, replaced in [*of_registries(others, rows), *of_other_causes(others, rows)]:
+    for cause, replaced in [*of_registries(others, rows), *of_other_causes(others, rows), *of_equal_jobs(others, rows)]:
         others = [one for one in others if one not in replaced]
         yield cause
     for cause in causes(replace(report, failures=tuple(others))):
@@ -116,7 +116,8 @@ def topic_of(cause: Failure) -> str:
         return "the deployment"
     first = cause.results[0]
     if first.kind == JOB:
-        return f"the job {first.subject}"
+        jobs = {one.subject for one in cause.results if one.kind == JOB}
+        return counted(len(jobs), "job") if len(jobs) > 1 else f"the job {first.subject}"
     if first.kind in (TEST, ERROR) or "::" in first.subject:
         return short(first.subject)
     if first.kind == FACT and first.differences:

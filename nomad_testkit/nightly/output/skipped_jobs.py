@@ -1,4 +1,4 @@
-"""Group the skipped jobs by their cause. A registry that keeps several from running is one entry."""
+"""Group the jobs that do not run by their cause. A registry that keeps several from running is one entry."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -86,6 +86,19 @@ def of_other_causes(results: Sequence[Result], rows: Sequence[JobEvent]) -> Iter
             parts = [f"{len(own)} jobs are new or changed, and cannot be judged: {group.names} ({group.why})"]
             parts += [f"{row.job}: {row.cause}" for row in group.rows if row.cause != group.why]
             yield Failure("; ".join(parts), results=tuple(own), parts=tuple(parts) if parts[1:] else ()), own
+
+
+def of_equal_jobs(results: Sequence[Result], rows: Sequence[JobEvent]) -> Iterator[tuple[Failure, list[Result]]]:
+    """Yield one failure for each reason that several jobs fail with, such as a variable, as `of_registries`."""
+    reasons = {row.job: row.reason for row in rows if row.failed and not row.has_crashed}
+    alike: dict[tuple[str, str], list[Result]] = {}
+    for one in results:
+        if one.kind == JOB and not one.is_loss and (reason := reasons.get(one.subject)) and one.cause.endswith(reason):
+            alike.setdefault((reason, one.remedy), []).append(one)
+    for (reason, _), own in alike.items():
+        if len(own) > 1:
+            names = ", ".join(one.subject for one in own)
+            yield Failure(f"{len(own)} jobs fail alike ({names}): {reason}", results=tuple(own)), own
 
 
 def _is_skip(result: Result) -> bool:

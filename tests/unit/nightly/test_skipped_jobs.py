@@ -64,6 +64,16 @@ def test_many_new_jobs_with_one_cause_are_one_entry():
     assert "   also: a: Missing: kv(a)" in lines
 
 
+def test_jobs_that_fail_for_one_reason_are_one_entry():
+    unset = replace(WORKS, after="fails", failed=True, cause="long", reason="its variable tag has no value")
+    lines = lines_of([replace(unset, job="a"), replace(unset, job="b"), replace(unset, job="c", reason="it is odd")])
+    assert [line.partition(" [")[0] for line in lines if line.startswith(("failure", "failed"))] == [
+        "failed: 2 failures: 2 jobs; it must not ship",
+        "failure: 2 jobs fail alike (a, b): its variable tag has no value",
+        "failure: job c fails: it is odd",
+    ]
+
+
 def test_a_machine_without_vault_cannot_be_accepted(monkeypatch):
     def get_vault(progress):
         raise AgentSourceError("vault 1.21.4 is not available")
