@@ -2,6 +2,7 @@
 
 import logging
 import math
+import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -50,6 +51,9 @@ _INTERVAL, _LOOKS_A_SECOND = 1.0, 20
 """Many jobs are looked at less often: the looks take the processors that the jobs need to start."""
 _QUEUE_SECONDS = 45.0
 """For so long after a job has come up, many that are pending are taken to wait for their turn, and are left alone."""
+_PULL_SECONDS = 300.0
+"""Nomad's default image_pull_timeout. For so long, the time to start begins only once the images are unpacked."""
+_PULLING = re.compile(r"Driver: (Downloading image|Docker image pull progress)")
 _UNSEEN = Outcome(FAILS, "it was not looked at")
 
 
@@ -111,6 +115,12 @@ class Proof:
     def why_unplaced(self) -> str:
         """Why Nomad has found no client for some of its allocations; empty if it has."""
         return why_no_place(self._state) if self._state else ""
+
+    @property
+    def is_pulling(self) -> bool:
+        """Whether one of its tasks waits for its image."""
+        waiting = shortfalls.unfinished(self._state) if self._state else []
+        return any(_PULLING.search(alloc.event) for alloc in waiting if not alloc.running or alloc.idle)
 
     @property
     def steps(self) -> int:
@@ -358,7 +368,8 @@ class _Prover:
 
     def __post_init__(self) -> None:
         self._rules = cache(lambda: CloudRules(self.cluster, self.cluster.hosts))
-        self._next_progress = Deadline.after(PROGRESS)
+        self._next_progress, self._pulls = Deadline.after(PROGRESS), Deadline.after(_PULL_SECONDS)
+        self._queue = Deadline.after(_QUEUE_SECONDS)
         self._renew_deadlines()
 
     def run(self) -> None:
@@ -372,7 +383,6 @@ class _Prover:
     def _renew_deadlines(self) -> None:
         self._start = Deadline.after(self.within)
         """For the next job to come up."""
-        self._queue = Deadline.after(_QUEUE_SECONDS)
         # Jobs that take turns at settling must not prolong it for ever.
         longest = max([LONG_RUN, *(proof.settle for proof in self.proofs)])
         self._end = Deadline(self._start.at + 2 * longest + GRACE + PROGRESS)
@@ -403,7 +413,10 @@ class _Prover:
             if any(other is not proof for other in risen):
                 proof.forgive()
         # Many jobs on a small machine come up one after another, and so do the allocations of an update.
-        if 0 < len(risen) < len(down) or sum(proof.steps for proof in proofs) > steps:
+        has_advanced = 0 < len(risen) < len(down) or sum(proof.steps for proof in proofs) > steps
+        if has_advanced:
+            self._queue = Deadline.after(_QUEUE_SECONDS)
+        if has_advanced or (not self._pulls.passed and any(proof.is_pulling for proof in proofs)):
             self._renew_deadlines()
 
     def _without_queued(self, proofs: Sequence[Proof]) -> Sequence[Proof]:
