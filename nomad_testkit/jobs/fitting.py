@@ -80,7 +80,7 @@ class Demand:
             cores=sum(one.get("Cores") or 0 for one in resources),
             cpu=sum((one.get("Cores") or 0) * _CORE or one.get("CPU") or _CPU for one in resources),
             memory=sum(one.get("MemoryMB") or _MEMORY for one in resources),
-            count=1 if job["Type"] in ("system", "sysbatch") else count,
+            count=1 if job["Type"] in ("system", "sysbatch") else count + _canaries(job, group),
             has_own_clients=is_distinct or bool(static),
             impossible=(*_missing_features(needs, group, resources, static), *_unmet_attributes(constraints)),
         )
@@ -149,6 +149,12 @@ def constraints_left_to_nomad(job: Json) -> list[Constraint]:
     every = [Constraint.parse(block) for group in job["TaskGroups"] for block in constraints_of(job, group)]
     known = {*_FIXED, *_KEYS, *_SWITCHES, *(f"${{attr.driver.{name}}}" for name in DRIVERS)}
     return [one for one in dict.fromkeys(every) if one.attribute.startswith("${attr.") and one.attribute not in known]
+
+
+def _canaries(job: Json, group: Json) -> int:
+    """Return how many further allocations an update runs for a while."""
+    counts = [(owner.get("Update") or {}).get("Canary") for owner in (group, job)]
+    return next((count for count in counts if count is not None), 0) if job["Type"] == "service" else 0
 
 
 def _host_volumes(group: Json) -> Iterator[str]:

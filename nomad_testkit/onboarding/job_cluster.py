@@ -34,7 +34,7 @@ def settings_for_jobs(root: Path, progress: Progress) -> RepositorySettings | No
     if _has_own_settings(root) or _has_hosts(root):
         return None
     found = RepositorySettings(root)
-    found.add_jobs(any_environment=True)  # on declared clients, production's values reach nothing
+    found.add_jobs(are_all_it_has=True)
     if not found.jobs:
         return None
     settings = found.read()[1]

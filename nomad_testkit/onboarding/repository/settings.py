@@ -4,7 +4,7 @@ import os
 import shlex
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import takewhile
 from pathlib import Path
 
@@ -125,13 +125,16 @@ class RepositorySettings:
         numbers = range(self.lines.index(f"{key} =") + 1, len(self.lines))
         self.lines[next(one for one in numbers if shlex.split(self.lines[one])[0] == name)] += f" {word}"
 
-    def add_jobs(self, *, any_environment: bool = False) -> None:
-        """Add the repository's job files and their var files; production's only with `any_environment`."""
+    def add_jobs(self, *, are_all_it_has: bool = False) -> None:
+        """Add the repository's job files and their var files."""
         found = FoundJobs.find(self.root, self.root / self.example if self.example else None)
+        if are_all_it_has and not found.paths:  # an obstacle then says that none can run
+            found = replace(found, paths=list(found.templates), templates={})
         self.jobs = [self._path(path) for path in found.paths]
         if self.jobs:
             self._add_list("The jobs that the suites run.", "nomad_jobs", self.jobs)
-            self._add_job_var_files(found.var_files, any_environment=any_environment)
+            # On declared clients, production's values reach nothing.
+            self._add_job_var_files(found.var_files, any_environment=are_all_it_has)
             self.notes.append("the suites run every job of nomad_jobs; remove those that a test must not run")
         if found.in_cluster:
             names = short_list(found.in_cluster, _OTHERS)

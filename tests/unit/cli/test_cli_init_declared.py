@@ -127,3 +127,14 @@ def test_jobs_that_all_wait_for_data_stop_the_night():
     assert init(files)["obstacles"] == []
     Path("pytest.ini").write_text(Path("pytest.ini").read_text().replace("placeholders = true", "placeholders = false"))
     assert [one["kind"] for one in init({})["obstacles"]] == ["job-data", "no-job"]
+
+
+def test_a_repository_with_only_templates_has_no_job_that_can_run():
+    answer = init({"jobs/a.nomad.hcl": 'job "a" {\n  datacenters = ["{{ datacenter }}"]\n}'})
+    assert "no-job" in [obstacle["kind"] for obstacle in answer["obstacles"]]
+    assert "conftest.py" not in answer["files"]
+
+
+def test_a_canary_with_a_static_port_gets_a_client():
+    init(job("a", group={"Networks": [{"ReservedPorts": [{"Label": "a", "Value": 80}]}]}, Update={"Canary": 1}))
+    assert [client.count for client in Example.load("./my-cluster").declared.clients.values()] == [2]

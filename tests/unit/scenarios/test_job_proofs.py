@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from support.detectors.case import cluster_of, host, shell, stub
-from support.detectors.jobs import ALLOC, SETTLE, SPEC, Project, Watched
+from support.detectors.jobs import SETTLE, SPEC, Project, Watched
 
 from nomad_testkit.checks.allocations import ParsedAllocation
 from nomad_testkit.checks.job_state import JobState
@@ -44,7 +44,9 @@ def prover(*proofs: Any) -> Any:
 
 
 def starting(name: str = "web", *, rises: bool = False) -> Any:
-    made = stub(done=False, has_come_up=False, settle=0, steps=0, is_pulling=False, job=stub(namespace="default", id=name))
+    made = stub(
+        done=False, has_come_up=False, settle=0, steps=0, is_pulling=False, job=stub(namespace="default", id=name)
+    )
     made.configure_mock(
         is_over=lambda *_, **__: rises, **{"look.side_effect": lambda *_: vars(made).update(has_come_up=rises)}
     )
@@ -70,7 +72,7 @@ def test_each_healthy_allocation_of_an_update_gives_the_next_one_its_time() -> N
     ],
 )
 def test_the_time_to_start_begins_after_the_pull(event: str, pulls: Deadline, is_renewed: bool) -> None:
-    pending = [replace(ALLOC, status="pending", event=event)]
+    pending = [replace(ALLOC, status="pending", event=event, restarts=0)]
     pulling = starting()
     pulling.is_pulling = Watched().look(verdict=Pending(event), allocations=pending).proof.is_pulling
     looking = prover(pulling)
