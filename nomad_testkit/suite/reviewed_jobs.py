@@ -12,7 +12,7 @@ from nomad_testkit import Cluster, Settings
 from nomad_testkit.baseline.record import JOB_SPECS, SUITES, UNPROVIDED, Group, Record
 from nomad_testkit.baseline.record_files import read_record, write_record
 from nomad_testkit.baseline.sources.jobs import job_sections
-from nomad_testkit.baseline.views.jobs import ADDRESS, FILE, is_edited, jobs_in
+from nomad_testkit.baseline.views.jobs import ADDRESS, is_edited, jobs_in, origin_of
 from nomad_testkit.events import JobEvent
 from nomad_testkit.jobs.lookups import data_named_by
 from nomad_testkit.plugin.baseline_hooks import baseline_of
@@ -43,6 +43,8 @@ def with_changes(
     of_base = BaseJobs.of(base.folder, base.paths, base.var_files)
     files = with_base_versions([job for job in jobs if not job.is_resource], of_base, partial(with_spec, cluster))
     resources = [job for job in jobs if job.is_resource]
+    templates = {job.template for job in resources}
+    files = [job for job in files if Path(job.path).resolve() not in templates]  # the base has them as files too
     return [*_with_earlier_resources(request, cluster, settings, base, resources), *files]
 
 
@@ -51,6 +53,8 @@ def _with_earlier_resources(
 ) -> list[JobFile]:
     """Give Terraform's edited jobs their base's versions. That takes a plan, so the baseline says which they are."""
     recorded = jobs_in(baseline_of(request.config) or Record({})) or {}
+    if not recorded:
+        return list(jobs)
     addresses = {
         str(facts[ADDRESS]): str(recorded[section].get(ADDRESS))
         for section, facts in job_view(cluster, [job for job in jobs if job.spec]).sections.items()
@@ -83,7 +87,7 @@ def record_of_base(cluster: Cluster, base: BaseRequest, jobs: Sequence[JobFile],
     own = [job.earlier or job for job in jobs if job.earlier or job.change == Change.DELETED]
     with chdir(base.folder):
         sections = job_view(cluster, own).sections
-    same = {section: facts for section, facts in view.sections.items() if facts[FILE] not in changed}
+    same = {section: facts for section, facts in view.sections.items() if origin_of(facts) not in changed}
     definitions = {path: checksum for path, checksum in view.definitions.items() if path not in changed}
     group = Group({**same, **sections}, definitions={**definitions, **checksums_of(own)})
     return replace(branch, views={JOB_SPECS: {JOB_SPECS: group}})

@@ -36,12 +36,18 @@ def has_jobs(example: ExampleRun) -> bool:
     return bool(project.settings.jobs or jobs_of_example(plan.example)) or has_job_resources(plan.example.folder)
 
 
-def needs_no_base_night(example: ExampleRun) -> bool:
+def needs_no_base_night(example: ExampleRun, change: Change, repository: Repository) -> bool:
     """Return whether all that a review compares is job files, whose base's versions its own session can run."""
     project, plan = example.planned
     settings = project.settings
-    has_resources = any(folder for path in settings.jobs for folder in job_configurations(path.absolute()))
-    return plan.has_only_jobs and has_jobs(example) and not (settings.tests or settings.baseline or has_resources)
+    if not (plan.has_only_jobs and has_jobs(example)) or settings.tests or settings.baseline:
+        return False
+    may_render = any(map(repository.rule.may_render_jobs, change.files))
+    return not (may_render or (_has_resources(settings) and not change.has_same_job_setup))
+
+
+def _has_resources(settings: Settings) -> bool:
+    return any(folder for path in settings.jobs for folder in job_configurations(path.absolute()))
 
 
 def base_request(example: ExampleRun, change: Change, repository: Repository, checkout: Path) -> BaseRequest:
@@ -126,6 +132,8 @@ def removed_if_none_runs(settings: Settings, base: BaseRequest, progress: Progre
         jobs = [job for job in every if job.change != JobChange.DELETED]
         # A file that is still there may only be too broken to count as a job.
         if any(job.change for job in jobs) or any(not job.spec or os.path.lexists(job.path) for job in deleted):
+            return None
+        if deleted and _has_resources(settings):  # only a session renders what these look up
             return None
         if deleted and any(needs(job, gone) for job in map(parse, jobs) for gone in deleted):
             return None

@@ -100,7 +100,7 @@ class ReviewMode(Mode):
             review = self._review = night.review = Review(self._base, change)
             for example in night.examples:
                 example.is_untouched = not change.touches(example.name)
-            self._has_only_job_files = all(map(needs_no_base_night, night.touched))
+            self._has_only_job_files = all(needs_no_base_night(one, change, self._repository) for one in night.touched)
             with self._reading():
                 for example in night.touched:
                     self._find_base_jobs(example)

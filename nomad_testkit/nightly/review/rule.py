@@ -38,6 +38,8 @@ class Rule:
         self.reaches = {TEMPLATE: Reach(top), TESTS: Reach(top, runs_here=True)}
         self._beyond_jobs = Reach(top, runs_here=True)
         """What the tests read, other than the jobs that they submit."""
+        self._of_job_resources = Reach(top)
+        """What the configurations among the jobs read."""
         self._declarations: set[str] = set()
         """The files of declared clusters. Their words are no paths."""
         self.build_folders: set[Path] = set()
@@ -100,6 +102,10 @@ class Rule:
         """Return whether a file may change what jobs find on a declared cluster, or how they are checked."""
         return name in self._declarations or self._beyond_jobs.enters(name)
 
+    def may_render_jobs(self, name: str) -> bool:
+        """Return whether a file may change a job that the Terraform among the jobs renders, or has rendered."""
+        return (name.endswith(_TERRAFORM) and name not in self._plain) or self._of_job_resources.enters(name)
+
     def _readers_of(self, name: str) -> set[str]:
         """Return the parts that name a file, or anything of a directory."""
         return {part for part, reach in self.reaches.items() if reach.enters(name)}
@@ -150,7 +156,8 @@ class Rule:
         reach.add(jobs, self._here, self._here)
         with_jobs = [folder for path in settings.jobs for folder in search.job_configurations(path.absolute())]
         for folder in with_jobs:
-            self._add_root(reach, folder, (), settings)
+            for one in (reach, self._of_job_resources):
+                self._add_root(one, folder, (), settings)
         for one in (reach, self._beyond_jobs):
             one.add(files, self._here, self._here)
             if settings.setup:

@@ -48,17 +48,21 @@ def _repository(tmp_path, monkeypatch):
     commit_all(Path())
 
 
-def reviewed(files, request=Request()):  # noqa: B008
+def planned(files, request):
     save({name: text for name, text in files.items() if text is not None})
     for name in (name for name, text in files.items() if text is None):
         Path(name).unlink()
     example = ExampleRun(request, Places.within(Path("nomad-artifacts")))
-    example.plan = preflight(project := example.read_project(), (), print)
+    example.plan = preflight(example.read_project(), (), print)
     repository = Repository(Path.cwd(), [example.planned])
+    return example, Change.since("HEAD", repository, request), repository
+
+
+def reviewed(files, request=None):
+    example, change, repository = planned(files, request or Request())
     (scratch := Path("../scratch").resolve()).mkdir()
     checkout = repository.check_out("HEAD", scratch, has_own_settings=True)
-    base = job_inputs.base_request(example, Change.since("HEAD", repository, request), repository, checkout)
-    return project.settings, base
+    return example.planned[0].settings, job_inputs.base_request(example, change, repository, checkout)
 
 
 def within(paths, folder):
@@ -105,6 +109,22 @@ def test_another_environment_takes_the_place_of_its_counterpart(name, text, var_
 def test_a_mistyped_key_of_another_environment_is_refused():
     with pytest.raises(UsageError, match=r"staging\.hcl: found tga, which no job declares"):
         reviewed({"env/staging.hcl": 'tga = "2"\n'})
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        ({"jobs/db.nomad": 'job "store" {\n}\n'}, True),
+        ({"jobs/api/main.tf": "", "jobs/api/api.tpl": None}, False),
+        ({"jobs/api/api.tpl": 'job "api" {\n  a = 1\n}\n'}, False),
+        ({"pytest.ini": f"{INI}nomad_tests = own\n", "own/test_a.py": ""}, False),
+    ],
+)
+def test_the_base_needs_its_own_night_only_for_what_is_no_job_file(files, expected):
+    resource = 'resource "nomad_job" "api" { jobspec = file("${path.module}/api.tpl") }'
+    save({"jobs/api/main.tf": resource, "jobs/api/api.tpl": 'job "api" {\n}\n'})
+    commit_all(Path())
+    assert job_inputs.needs_no_base_night(*planned(files, Request())) == expected
 
 
 def test_the_base_has_its_own_settings():
