@@ -14,6 +14,7 @@ import logging
 import os
 import stat
 import struct
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -109,7 +110,8 @@ class StorageDisks:
         if programs.run("stat", "--file-system", "--format=%T", beside, error=MachineError).strip() == "tmpfs":
             raise MachineError(f"{beside} is in memory too")
         with contextlib.ExitStack() as undo:
-            file = os.open(beside, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600)
+            with tempfile.TemporaryFile(dir=beside) as unnamed:
+                file = os.dup(unnamed.fileno())
             undo.callback(os.close, file)
             with self._lock:
                 room = self._room(file)
