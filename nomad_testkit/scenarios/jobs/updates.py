@@ -27,9 +27,10 @@ logger = logging.getLogger(__name__)
 _STOP_FIRST = "If you will stop the job before you deploy this, accept it. Otherwise change the job."
 _MORE_ROOM = "If your cluster has the room, raise the count, cpu or memory of its declared clients."
 _CORRECT = "Correct the job: its earlier version worked here, and this one was submitted as its update."
+_MAY_NEED_STOP = "If it only cannot run beside that one, stop the job before you deploy it, and accept this."
 
 
-@dataclass(eq=False)
+@dataclass
 class UpdateRow(Row):
     """The row of a job in a review."""
 
@@ -84,12 +85,12 @@ class UpdatedJobs(WithLeftOutJobs):
         self._trust(way.row for way in ways)
         users = [way for way in ways if not way.file.change and any(needs(way.file, other) for other in changed)]
         working = [way.row for way in users if way.row.has_worked]
+        absent = [way.file for way in ways if way.file.change and not (way.old and way.old.has_worked)]
         for way in users:
-            if not way.row.has_worked:  # it may have waited for what the branch brings
+            if _has_waited_for(way, absent):
                 self._start_over(way.row)
-        with UpdateTraffic(
-            self._cluster, [(way.old, way.file) for way in ways if way.old and way.file.change]
-        ) as traffic:
+        leaving = [(way.old, way.file) for way in ways if way.old and way.file.change]
+        with UpdateTraffic(self._cluster, leaving) as traffic:
             for way in ways:
                 if way.file.change == Change.DELETED:
                     way.row.submission.stop()
@@ -222,6 +223,12 @@ class UpdatedJobs(WithLeftOutJobs):
             row.before, row.after = row.after, None
 
 
+def _has_waited_for(way: _Way, absent: Sequence[JobFile]) -> bool:
+    """Return whether a job may have failed on the base only for the absence of a job that the branch brings."""
+    has_had_its_turn = way.row.before is not None and not way.row.before.is_crowded_out
+    return has_had_its_turn and not way.row.has_worked and any(needs(way.file, other) for other in absent)
+
+
 def _concluded(row: UpdateRow, objection: Outcome | None) -> Outcome:
     """Return a job's outcome, given Nomad's objection to its update and what its fresh start has shown then."""
     own = row.before
@@ -230,7 +237,9 @@ def _concluded(row: UpdateRow, objection: Outcome | None) -> Outcome:
         if row.submission.is_update and own.state == WORKS:
             row.notes.append("as an update of the base's version")
         is_of_update = row.submission.is_update and own.state == FAILS and not own.remedy
-        return replace(own, remedy=_CORRECT) if is_of_update else own
+        if not is_of_update:
+            return own
+        return replace(own, remedy=f"{_CORRECT} {_MAY_NEED_STOP}" if own.has_crashed else _CORRECT)
     if row.has_worked:
         row.notes.append("it works if it is stopped first")
         return replace(own, state=FAILS, seen=objection.seen, failures=objection.failures, remedy=objection.remedy)

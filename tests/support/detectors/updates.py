@@ -220,6 +220,8 @@ def users() -> Cases:
     revived = Review([proxy], [file_of("web", "new"), proxy], {"start proxy old": [CRASHES, Outcome(WORKS, "at last")]})
     steps = "start proxy old, stop proxy, start web new, start proxy old"
     yield revived.shows("it has waited for a new job", "proxy", WORKS, "at last", steps)
+    hopeless = behind_proxy({"start proxy old": CRASHES})
+    yield hopeless.shows("it fails on the base", "proxy", FAILS, "it keeps crashing", begun)
     orphaned = Review([file_of("web"), proxy], [proxy], {"prove proxy old": CRASHES})
     steps = "start proxy old, start web old, stop web, prove proxy old"
     yield orphaned.shows("the job is deleted", "proxy", FAILS, "after the update", steps)
