@@ -29,6 +29,8 @@ COUNTERS = re.compile(
     r"fs\.(aio-nr|dentry-state|file-nr|inode-|quota\.)|kernel\.(ns_last_pid|pty\.nr|random\.|perf_event_max_sample)"
     r"|net\.netfilter\.(nf_conntrack_count|nf_log\.)|net\.ipv4\.tcp_available_"
 )
+OWN_LOOPS = "if systemd-detect-virt --quiet --container; then grep -v '/#[0-9]* (deleted)$'; else cat; fi"
+"""A container also sees the unnamed disks of the hosts of other suites, since they share its kernel."""
 LISTS = {
     "mount": "cat /proc/1/mountinfo",
     "link": "ip -oneline link",
@@ -37,7 +39,7 @@ LISTS = {
     "routing rule": "ip -4 rule; ip -6 rule",
     "nftables": "nft --stateless list ruleset",
     "listener": "ss --no-header --listening --tcp --udp --numeric | awk '{print $1, $5}'",
-    "loop device": "grep -hs /nomad-testkit /sys/block/loop*/loop/backing_file || true",
+    "loop device": f"grep -hs /nomad-testkit /sys/block/loop*/loop/backing_file | {OWN_LOOPS} || true",
     "cgroup": "find /sys/fs/cgroup -name 'nomad-testkit*' -prune",
     "running unit": "systemctl --plain --no-legend --state=running,failed list-units | awk '{print $1, $4}'",
     "unit file": "systemctl --no-legend list-unit-files | awk '{print $1, $2}'",
