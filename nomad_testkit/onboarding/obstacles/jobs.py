@@ -14,7 +14,6 @@ from nomad_testkit.jobs.search import files_among, is_job_file, job_files
 from nomad_testkit.jobs.specifications import specifications
 from nomad_testkit.jobs.templates import template_kind
 from nomad_testkit.onboarding.ci.layout import Layout
-from nomad_testkit.onboarding.job_cluster import is_declared
 from nomad_testkit.onboarding.obstacles.review import TO_FILL_IN, Remedy, Review
 from nomad_testkit.onboarding.repository.commands import script_text, without_comments
 from nomad_testkit.onboarding.repository.host_files import files_of_configuration, files_of_templates
@@ -39,8 +38,7 @@ def check_jobs(review: Review, settings: Settings) -> None:
     _check_var_files(review, settings, paths)
     unset: dict[Path, list[Declaration]] = {}
     read: dict[Datum, list[Path]] = {}
-    if not (settings.example and is_declared(Path(settings.example))):  # its own check lets Nomad read each file
-        _check_readable(review, paths)
+    _check_readable(review, paths)
     for path in paths:
         with suppress(UsageError):  # it is listed already
             source = read_source(path)

@@ -138,3 +138,10 @@ def test_a_repository_with_only_templates_has_no_job_that_can_run():
 def test_a_canary_with_a_static_port_gets_a_client():
     init(job("a", group={"Networks": [{"ReservedPorts": [{"Label": "a", "Value": 80}]}]}, Update={"Canary": 1}))
     assert [client.count for client in Example.load("./my-cluster").declared.clients.values()] == [2]
+
+
+def test_a_job_in_json_that_cannot_be_read_is_listed_once():
+    obstacles = init(job("sound") | job("odd", Datacenters="dc1"))["obstacles"]
+    assert [(one["kind"], "odd.nomad.json: expected a list" in str(one)) for one in obstacles] == [
+        ("job-invalid", True)
+    ]
