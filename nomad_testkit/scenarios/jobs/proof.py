@@ -337,7 +337,8 @@ class Proof:
             return Outcome(NOT_JUDGED, f"{busy}: {last.seen}", is_machine_busy=True, failures=(value_of(busy),))
         output = None
         with suppress(AgentApiError):
-            output = next(iter(failed_outputs(self.job.nomad, self.job.allocations())), None)
+            own = [one for one in self.job.allocations() if self.deploys in (None, one["JobVersion"])]
+            output = next(iter(failed_outputs(self.job.nomad, own)), None)
         return conclusions.judge_failure(last, state, self._crashes.count, output)
 
 

@@ -19,6 +19,7 @@ from nomad_testkit.scenarios.jobs.selection import in_order, needs, with_needed
 from nomad_testkit.scenarios.jobs.sources import Change, JobFile, refusal
 from nomad_testkit.scenarios.jobs.submission import Submission
 from nomad_testkit.scenarios.jobs.update_outages import UpdateTraffic
+from nomad_testkit.scenarios.jobs.verdicts import SAME_PLACEHOLDERS
 lazy from nomad_testkit.cluster.cluster import Cluster
 lazy from nomad_testkit.jobs.job import Job
 
@@ -236,7 +237,7 @@ def _concluded(row: UpdateRow, objection: Outcome | None) -> Outcome:
     if objection is None:
         if row.submission.is_update and own.state == WORKS:
             row.notes.append("as an update of the base's version")
-        is_of_update = row.submission.is_update and own.state == FAILS and not own.remedy
+        is_of_update = row.submission.is_update and own.state == FAILS and own.remedy in ("", SAME_PLACEHOLDERS)
         if not is_of_update:
             return own
         return replace(own, remedy=f"{_CORRECT} {_MAY_NEED_STOP}" if own.has_crashed else _CORRECT)

@@ -42,6 +42,7 @@ logger = logging.getLogger(__name__)
 
 ROLLOUT = "rollout"
 """The change that drains hosts and replaces them."""
+SAME_PLACEHOLDERS = "Correct it: the earlier version had the same placeholders."
 _DEFAULTS = JobOptions()
 _FAILED: dict[tuple[str, str], tuple[JobFile, JobOptions, Outcome]] = {}
 """By run and name, the jobs that have failed in this process without any change of their cluster."""
@@ -242,7 +243,7 @@ class ProvedJobs:
             if state != FAILS:
                 row.notes.append(f"it has a placeholder for {placeholders}")
             elif self._had_same_placeholders(row):
-                row.before = replace(row.before, remedy="Correct it: the earlier version had the same placeholders.")
+                row.before = replace(row.before, remedy=SAME_PLACEHOLDERS)
             else:
                 excuses.append(f"with a placeholder for {placeholders}")
         missing = missing_dependencies(self._cluster, spec, unjudged) if state == FAILS else []

@@ -89,6 +89,14 @@ def test_a_page_with_a_server_error_is_requested_again_once_another_job_is_up(ro
     assert proxy.done == is_done
 
 
+def test_the_output_of_the_old_version_does_not_explain_its_update(monkeypatch: pytest.MonkeyPatch) -> None:
+    read: list[Any] = []
+    monkeypatch.setattr(proof, "failed_outputs", lambda _, allocations: read.extend(allocations) or [])
+    update = proof.Proof(stub(), stub(allocations=lambda: [{"JobVersion": 0}, {"JobVersion": 1}]), 0, deploys=1)
+    update.conclusion()
+    assert read == [{"JobVersion": 1}]
+
+
 def test_the_wait_ends_with_the_last_proof_and_goes_on_if_its_end_has_moved() -> None:
     later = Deadline.after(1e6)
     assert prover(starting(rises=True))._probe(later) == Ok(True)
