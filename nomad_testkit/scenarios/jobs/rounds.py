@@ -1,7 +1,7 @@
 """Judge jobs on a declared cluster, in batches and rounds: one that another has crowded out gets the next round."""
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from nomad_testkit.events import JobEvent
@@ -100,28 +100,6 @@ def _crowded_out(rows: Sequence[Row]) -> list[JobFile]:
     for missing in later:  # which grows
         later += [job for job, _ in down if job and job not in later and needs(job, missing)]
     return later
-
-
-def run_chosen(
-    run: Callable[[Sequence[JobFile]], list[Row]],
-    chosen: Sequence[JobFile],
-    every: Sequence[JobFile],
-    is_blamed: Callable[[Row], bool],
-) -> list[Row]:
-    """Run some jobs, and then all of them if a job would be blamed for what may be the absence of the others."""
-    __tracebackhide__ = True
-    rows, left = run(chosen), [job for job in every if job not in chosen]
-    if left and any(_may_need_others(row) and is_blamed(row) for row in rows):
-        logger.info("jobs: trying again beside the %d that were left out", len(left))
-        return run([*chosen, *left])
-    return rows
-
-
-def _may_need_others(row: Row) -> bool:
-    """A job may reach another in a way that its file does not show, but only once it has started or reads data."""
-    if row.before is None or row.before.state == WORKS or row.before.runs_long:
-        return False
-    return row.has_run or row.before.waits_for_data
 
 
 def require_judged(events: Sequence[JobEvent], min_judged: float | None) -> None:
