@@ -92,11 +92,12 @@ class Review:
         self.options, self.is_declared, self.is_short_of_room = JobOptions(), True, False
         self.losses: dict[str, int] = {}
         self.failing_checks: dict[str, str] = {}
+        self.proofs: dict[str, Any] = {}
 
     def _submission(self, _: Any, file: JobFile, *, is_update: bool = False) -> Any:
         spec = file.spec or {"ID": file.path, "Meta": {"v": ""}}
         step = f"{'update' if is_update else 'start'} {spec['ID']} {spec['Meta']['v']}"
-        job = stub(spec=spec, step=step, allocations=list)
+        job = stub(spec=spec, step=step, allocations=list, version=int(is_update))
         own = stub(source=file, key=file.key, job=job, notes=[], moves=[], excuse="", warnings=(), is_update=is_update)
         own.configure_mock(name=spec["ID"], is_short_of_room=self.is_short_of_room, started=lambda: job)
 
@@ -124,7 +125,9 @@ class Review:
         works = outcome.state == WORKS
         facts = {"done": works, "has_run": outcome != UNPLACED, "is_settling": False, "is_given_up": not works}
         why_unplaced = outcome.seen if outcome == UNPLACED else ""
-        return stub(conclusion=lambda: outcome, outcome=outcome, why_unplaced=why_unplaced, **facts)
+        proof = stub(conclusion=lambda: outcome, outcome=outcome, why_unplaced=why_unplaced, deploys=None, **facts)
+        self.proofs[job.step] = proof
+        return proof
 
     def _watching(self, _: Any, pages: Mapping[str, Any]) -> Any:
         results = stub(measured=[None] * 9, explain=lambda **_: ["2 found no instance"])
@@ -167,7 +170,8 @@ def _edited(script: Mapping[str, Any] = {}, **group: Any) -> Review:
 
 def reviews() -> Cases:
     updated, fresh = "start web old, update web new", "stop web, start web new"
-    yield _edited().shows("it is updated", "web", WORKS, "as an update of the base's version", updated)
+    yield (sound := _edited()).shows("it is updated", "web", WORKS, "as an update of the base's version", updated)
+    assert {step: proof.deploys for step, proof in sound.proofs.items()} == {"start web old": 0, "update web new": 1}
     crashing = _edited({"update web new": CRASHES})
     yield crashing.shows("its update crashes", "web", FAILS, "its earlier version worked here", updated)
     yield Review([], [file_of("web", "new")]).shows("it is new", "web", WORKS, "it runs", "start web new")
