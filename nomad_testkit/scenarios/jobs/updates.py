@@ -19,7 +19,6 @@ from nomad_testkit.scenarios.jobs.selection import in_order, needs, with_needed
 from nomad_testkit.scenarios.jobs.sources import Change, JobFile, refusal
 from nomad_testkit.scenarios.jobs.submission import Submission
 from nomad_testkit.scenarios.jobs.update_outages import UpdateTraffic
-from nomad_testkit.scenarios.jobs.verdicts import SAME_PLACEHOLDERS
 lazy from nomad_testkit.cluster.cluster import Cluster
 lazy from nomad_testkit.jobs.job import Job
 
@@ -39,6 +38,8 @@ class UpdateRow(Row):
     """What its base's version has shown; None for a new job."""
     why_fresh: str = ""
     """Why an edited job was not tested as an update."""
+    objection: Outcome | None = None
+    """Why Nomad has not carried out its update."""
 
     def event(self, cluster: Cluster, change: str) -> JobEvent:
         """Add how it has started, and how its base fails."""
@@ -86,23 +87,38 @@ class UpdatedJobs(WithLeftOutJobs):
         self._trust(way.row for way in ways)
         users = [way for way in ways if not way.file.change and any(needs(way.file, other) for other in changed)]
         working = [way.row for way in users if way.row.has_worked]
-        absent = [way.file for way in ways if way.file.change and not (way.old and way.old.has_worked)]
-        for way in users:
-            if _has_waited_for(way, absent):
-                self._start_over(way.row)
+        self._retry_waiting(users, ways)
         leaving = [(way.old, way.file) for way in ways if way.old and way.file.change]
         with UpdateTraffic(self._cluster, leaving) as traffic:
-            for way in ways:
-                if way.file.change == Change.DELETED:
-                    way.row.submission.stop()
-                    self.rows.remove(way.row)
-            due = {way.file.path: way for way in ways if way.row.before is None}
-            for wave in in_order([way.file for way in due.values()]):
-                self._deploy([due[file.path].row for file in wave])
-        for row in self.rows:
-            traffic.judge(row)
+            self._stop_deleted(ways)
+            deployed = self._deploy_in_order(ways)
+        # A team may accept an objection or an outage, so neither spares the users their proof.
         self._prove_users(working)
+        for row in deployed:
+            row.before = _concluded(row)
+            traffic.judge(row)
         self._note_unprovided()
+
+    def _retry_waiting(self, users: Sequence[_Way], ways: Sequence[_Way]) -> None:
+        """Purge the users that may have failed on the base only for the absence of a job that the branch brings."""
+        absent = [way.file for way in ways if way.file.change and not (way.old and way.old.has_worked)]
+        for user in users:
+            has_had_its_turn = user.row.before is not None and not user.row.before.is_crowded_out
+            if has_had_its_turn and not user.row.has_worked and any(needs(user.file, other) for other in absent):
+                self._start_over(user.row)
+
+    def _stop_deleted(self, ways: Sequence[_Way]) -> None:
+        for way in ways:
+            if way.file.change == Change.DELETED:
+                way.row.submission.stop()
+                self.rows.remove(way.row)
+
+    def _deploy_in_order(self, ways: Sequence[_Way]) -> list[UpdateRow]:
+        """Deploy the jobs that have no outcome yet, each after those that it looks up; return their rows."""
+        due = {way.file.path: way for way in ways if way.row.before is None}
+        for wave in in_order([way.file for way in due.values()]):
+            self._deploy([due[file.path].row for file in wave])
+        return [way.row for way in due.values()]
 
     def _way_of(self, file: JobFile) -> _Way:
         first = self._first_version(file)
@@ -171,19 +187,16 @@ class UpdatedJobs(WithLeftOutJobs):
         refused = [row for row in rows if row.before and row.submission.is_only_refused_as_update()]
         self._prove_before(rows)
         unplaced = [row for row in rows if row.submission.is_update and self._why_unplaced(row)]
-        objections = {row.submission.name: self._objection(row) for row in (*refused, *unplaced)}
         # An accepted objection must not leave the new version untested.
         for row in (*refused, *unplaced):
-            is_excused = objections[row.submission.name] is None
-            self._start_over(row, "the test's cluster has no room for its update" if is_excused else "")
+            row.objection = self._objection(row)
+            self._start_over(row, "" if row.objection else "the test's cluster has no room for its update")
         self._submit_all(rows)
         self._prove_before(rows)
         updated = [row for row in rows if row.submission.is_update and row.before and row.before.state == WORKS]
         for checked, why in self._checks.failures(updated, "after"):
             checked.before = Outcome(FAILS, why)
         self._conclude(rows, OwnChecks(self._cluster, self._options.checks, self._stack))
-        for row in rows:
-            row.before = _concluded(row, objections.get(row.submission.name))
 
     def _why_unplaced(self, row: Row) -> str:
         proof = self._proofs.get(row.submission.name)
@@ -224,21 +237,14 @@ class UpdatedJobs(WithLeftOutJobs):
             row.before, row.after = row.after, None
 
 
-def _has_waited_for(way: _Way, absent: Sequence[JobFile]) -> bool:
-    """Return whether a job may have failed on the base only for the absence of a job that the branch brings."""
-    has_had_its_turn = way.row.before is not None and not way.row.before.is_crowded_out
-    return has_had_its_turn and not way.row.has_worked and any(needs(way.file, other) for other in absent)
-
-
-def _concluded(row: UpdateRow, objection: Outcome | None) -> Outcome:
+def _concluded(row: UpdateRow) -> Outcome:
     """Return a job's outcome, given Nomad's objection to its update and what its fresh start has shown then."""
-    own = row.before
+    own, objection = row.before, row.objection
     assert own is not None
     if objection is None:
         if row.submission.is_update and own.state == WORKS:
             row.notes.append("as an update of the base's version")
-        is_of_update = row.submission.is_update and own.state == FAILS and own.remedy in ("", SAME_PLACEHOLDERS)
-        if not is_of_update:
+        if own.remedy or not (row.submission.is_update and own.state == FAILS):
             return own
         return replace(own, remedy=f"{_CORRECT} {_MAY_NEED_STOP}" if own.has_crashed else _CORRECT)
     if row.has_worked:

@@ -42,7 +42,7 @@ logger = logging.getLogger(__name__)
 
 ROLLOUT = "rollout"
 """The change that drains hosts and replaces them."""
-SAME_PLACEHOLDERS = "Correct it: the earlier version had the same placeholders."
+_SAME_PLACEHOLDERS = "Correct it: the earlier version had the same placeholders."
 _DEFAULTS = JobOptions()
 _FAILED: dict[tuple[str, str], tuple[JobFile, JobOptions, Outcome]] = {}
 """By run and name, the jobs that have failed in this process without any change of their cluster."""
@@ -242,10 +242,10 @@ class ProvedJobs:
         if placeholders := ", ".join(map(str, self._data.placeholders_of(row.submission.name))):
             if state != FAILS:
                 row.notes.append(f"it has a placeholder for {placeholders}")
-            elif self._had_same_placeholders(row):
-                row.before = replace(row.before, remedy=SAME_PLACEHOLDERS)
-            else:
+            elif not self._had_same_placeholders(row):
                 excuses.append(f"with a placeholder for {placeholders}")
+            elif not row.submission.is_update:  # which has its own remedy
+                row.before = replace(row.before, remedy=_SAME_PLACEHOLDERS)
         missing = missing_dependencies(self._cluster, spec, unjudged) if state == FAILS else []
         if refusals := row.before.refusals:
             # Neither a lower count nor an absent service causes a refusal, but a made-up value in its path may.

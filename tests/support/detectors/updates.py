@@ -221,6 +221,11 @@ def users() -> Cases:
     yield checked.shows("its own check fails", "proxy", FAILS, "its check proxy.sh exits with 1")
     unreached = behind_proxy({"update web new": CRASHES})
     yield unreached.shows("the update has failed", "proxy", WORKS, "that was before the update of web", begun)
+    refused = {"update web new": refusal(500, 'cannot update job from type "service" to "system"')}
+    stopped_first = behind_proxy(refused | {"prove proxy old": CRASHES})
+    yield stopped_first.shows("it breaks after a stop that may be accepted", "proxy", FAILS, "after the update of")
+    (lossy := behind_proxy({"prove proxy old": CRASHES})).losses = {"web": 2}
+    yield lossy.shows("it breaks after an outage that may be accepted", "proxy", FAILS, "after the update of")
     revived = Review([proxy], [file_of("web", "new"), proxy], {"start proxy old": [CRASHES, Outcome(WORKS, "at last")]})
     steps = "start proxy old, stop proxy, start web new, start proxy old"
     yield revived.shows("it has waited for a new job", "proxy", WORKS, "at last", steps)
