@@ -12,6 +12,7 @@ from nomad_testkit.hcl.blocks import Block
 from nomad_testkit.hcl.syntax import ParseError, is_metadata, literal, load_json, source_of, subtrees, unquoted
 
 _STRING = re.compile(r'"((?:[^"\\\n]|\\.)*)')
+_KEY = re.compile(r"""(?m)(?:^|[{,])[ \t]*"?([\w-]+)"?[ \t]*[=:]""")
 
 
 class BlockError(ParseError):
@@ -47,6 +48,11 @@ def assignments(text: str, *, is_json: bool) -> list[Assignment]:
         for name, value in file.body.items()
         if not is_metadata(name)
     ]
+
+
+def may_assign(text: str, names: Collection[str]) -> bool:
+    """Return whether a text may assign one of these variables. This is much faster than parsing it."""
+    return not set(_KEY.findall(text)).isdisjoint(names)
 
 
 def in_file(file: Path, declared: Collection[str]) -> list[Assignment]:

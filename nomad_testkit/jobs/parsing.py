@@ -137,6 +137,13 @@ def convert(program: Path, source: JobSource, variables: Mapping[str, Any], var_
     return canonical(source.label, json.loads(ended.stdout)["Job"])
 
 
+def convert_with_values(program: Path, source: JobSource, values: str) -> Json:
+    """Convert a job in HCL or JSON without a cluster; `values` is the text of a var file. Raises as `convert`."""
+    with tempfile.NamedTemporaryFile("w", prefix="nomad-testkit-", suffix=".hcl") as file:
+        print(values, file=file, flush=True)
+        return source.json() or convert(program, source, {}, [file.name])
+
+
 def _run(command: Sequence[str], source: JobSource, folder: Path) -> subprocess.CompletedProcess[str]:
     # The user's other variables are for another cluster; before 1.10 Nomad would copy Consul's token into the job.
     foreign = ("NOMAD_", "CONSUL_")

@@ -5,14 +5,18 @@ from typing import Any
 
 Json = Mapping[str, Any]
 
+CONNECT_IMAGES = ("${meta.connect.sidecar_image}", "${meta.connect.gateway_image}")
+"""Nomad's default images for sidecars and gateways, which each client resolves."""
+
 
 def tasks_of(group: Json) -> Iterator[Json]:
     """Yield a group's tasks, and those that the servers add for Connect."""
-    yield from group["Tasks"]
+    yield from group.get("Tasks") or ()
     for connect in connects_of(group):
         if connect.get("SidecarService") is not None or connect.get("Gateway") is not None:
             task = connect.get("SidecarTask") or {}
-            yield {**task, "Driver": task.get("Driver") or "docker"}
+            config = {"image": CONNECT_IMAGES[0], **(task.get("Config") or {})}
+            yield {**task, "Driver": task.get("Driver") or "docker", "Config": config}
 
 
 def connects_of(group: Json) -> list[Json]:

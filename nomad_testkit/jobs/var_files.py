@@ -6,6 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from nomad_testkit.errors import UsageError
+from nomad_testkit.hcl.var_files import may_assign
 from nomad_testkit.hcl.variables import names_in
 from nomad_testkit.jobs.files import assignments, declared_variables, read_source
 
@@ -17,16 +18,6 @@ _NO_VALUES = re.compile(
 )
 """Backups, and the files of other programs whose syntax may be that of assignments."""
 _NAMED = re.compile(r"(?<![a-z])(vars?|variables|values)(?![a-z])", re.IGNORECASE)
-_KEY = re.compile(r"""(?m)(?:^|[{,])[ \t]*"?([\w-]+)"?[ \t]*[=:]""")
-
-
-def is_job_var_file(file: Path, jobs: Sequence[Path]) -> bool:
-    """Return whether a file assigns variables that these job files declare. Never raise.
-
-    Most of its keys have to be theirs, so a file with a mistyped key still counts. Half is enough if its name has a
-    word such as `vars`. A file that cannot be parsed, or that is for the Terraform beside it, does not count.
-    """
-    return bool(job_variables_in(file, declared_by(jobs)))
 
 
 def declared_by(jobs: Sequence[Path]) -> set[str]:
@@ -39,14 +30,18 @@ def declared_by(jobs: Sequence[Path]) -> set[str]:
 
 
 def job_variables_in(file: Path, declared: Collection[str]) -> set[str]:
-    """Return all keys of a var file for jobs with these variables; none for any other file."""
+    """Return all keys of a var file for jobs with these variables; none for any other file. Never raise.
+
+    Most of its keys have to be theirs, so a file with a mistyped key still counts. Half is enough if its name has a
+    word such as `vars`. A file that cannot be parsed, or that is for the Terraform beside it, does not count.
+    """
     if not declared or _NO_VALUES.search(file.name):
         return set()
     with suppress(OSError, UsageError, RecursionError):
         if not file.is_file() or file.stat().st_size > _LARGEST:
             return set()
         text = file.read_text("utf-8-sig", errors="replace")
-        if {*_KEY.findall(text)}.isdisjoint(declared):  # parsing every file would take long
+        if not may_assign(text, declared):
             return set()
         keys = set(assignments(file))
         own, foreign = len(keys.intersection(declared)), len(keys.difference(declared))

@@ -6,13 +6,12 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 from nomad_testkit.downloads.agents.sources import get_agent
 from nomad_testkit.errors import UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.jobs.files import assignments, check_var_files, read_source
-from nomad_testkit.jobs.parsing import convert
+from nomad_testkit.jobs.parsing import convert_with_values
 from nomad_testkit.jobs.search import has_job_resources, job_configurations, job_files
 from nomad_testkit.jobs.var_files import declared_by, job_variables_in
 from nomad_testkit.nightly.night import ExampleRun
@@ -151,9 +150,6 @@ def _sides(settings: Settings, base: BaseRequest) -> Iterator[tuple[Sequence[Pat
 def _parsed(nomad: Callable[[], Path], job: JobFile) -> JobFile:
     """Parse a job without a cluster."""
     try:
-        source = read_source(job.source)
-        with NamedTemporaryFile("w", prefix="nomad-testkit-", suffix=".hcl") as file:
-            print(job.variables, file=file, flush=True)
-            return replace(job, spec=source.json() or convert(nomad(), source, {}, [file.name]))
+        return replace(job, spec=convert_with_values(nomad(), read_source(job.source), job.variables))
     except UsageError as error:
         return replace(job, obstacle=refusal(error))

@@ -6,14 +6,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 from nomad_testkit.downloads.agents.sources import cached_agent, get_agent
 from nomad_testkit.downloads.cache import Cache
 from nomad_testkit.errors import AgentSourceError, TestkitError, UsageError
 from nomad_testkit.events import Progress
 from nomad_testkit.jobs.files import JobSource, Json, read_source, shared_variables
-from nomad_testkit.jobs.parsing import convert
+from nomad_testkit.jobs.parsing import convert_with_values
 from nomad_testkit.jobs.search import job_files
 from nomad_testkit.jobs.templates import unrendered
 from nomad_testkit.settings import Settings
@@ -51,8 +50,6 @@ def _parsed(nomad: Path, source: JobSource, variables: str) -> Json | str:
     if kind := unrendered(source.text, Path(source.label)):
         return f"it is a template of {kind}"
     try:
-        with NamedTemporaryFile("w", prefix="nomad-testkit-", suffix=".hcl") as file:
-            print(variables, file=file, flush=True)
-            return source.json() or convert(nomad, source, {}, [file.name])
+        return convert_with_values(nomad, source, variables)
     except UsageError as error:
         return str(error)

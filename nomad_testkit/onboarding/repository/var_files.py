@@ -9,7 +9,7 @@ from typing import Any
 
 from nomad_testkit.errors import TestkitError
 from nomad_testkit.files.git.command import answer, repository_of
-from nomad_testkit.hcl.var_files import assignments, in_file, is_json
+from nomad_testkit.hcl.var_files import assignments, in_file, is_json, may_assign
 from nomad_testkit.onboarding.repository.environments import Environment, environment_of
 from nomad_testkit.onboarding.repository.files import LARGEST, folders
 from nomad_testkit.provision.terraform.ami_sets.words import words_of
@@ -24,7 +24,6 @@ _BESIDE = ("env", "envs", "environments", "vars", "tfvars", "config")
 _NO_VALUES = re.compile(r".*\.(tf|tofu)(\.json)?|.*\.(md|sh|py|ya?ml|tfstate|backup|bak|orig)|.*backend.*|\..*")
 _EXAMPLE = {"example", "examples", "sample", "template", "tmpl", "tpl", "dist", "skel"}
 COMMON = {"common", "shared", "global", "globals", "default", "defaults", "base"}
-_KEY = re.compile(r"""(?m)(?:^|[{,])[ \t]*"?([\w-]+)"?[ \t]*[=:]""")
 
 
 def find_var_files(
@@ -95,7 +94,7 @@ def values_in(file: Path, declared: Collection[str]) -> dict[str, Any]:
     """Return all values of a file if it has only literal assignments, and one of them to a declared variable."""
     with suppress(OSError, ValueError, RecursionError):
         text = file.read_text("utf-8-sig", errors="replace")
-        if {*_KEY.findall(text)} & {*declared}:  # parsing every file would take long
+        if may_assign(text, declared):
             found = assignments(text, is_json=is_json(file, text))
             if not any(re.search(r"(?<!\$)\$\{|\{\{", one.source) for one in found):
                 return {one.name: one.value for one in found}

@@ -92,8 +92,7 @@ class Submission:
 
     def successor(self, file: JobFile) -> Submission:
         """Return the submission that updates this one's job to another file. Raises as `Job.stop`."""
-        while self._runs:
-            self._runs.pop().stop()
+        self._stop_children()
         # Declared clients that had room for the old version stand for production, which needs room for the new one.
         may_shrink = bool(self._counts) or not declared_example(self.cluster)
         return Submission(
@@ -282,10 +281,13 @@ class Submission:
 
     def stop_runs(self) -> None:
         """Stop the runs that were started: a drain would wait for them. Raises as `Job.stop`."""
-        while self._runs:
-            self._runs.pop().stop()
+        self._stop_children()
         if self.job and _is_plain_batch(self.job):
             self._submitted.close()
+
+    def _stop_children(self) -> None:
+        while self._runs:
+            self._runs.pop().stop()
 
     def stop(self) -> None:
         """Stop and purge all that was submitted or launched. Raises as `Job.stop`."""

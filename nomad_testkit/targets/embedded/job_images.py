@@ -2,7 +2,7 @@
 
 import base64
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any
@@ -10,6 +10,7 @@ from typing import Any
 from nomad_testkit.ec2.registry.reference import Reference
 from nomad_testkit.ec2.registry.registries import can_stand_in
 from nomad_testkit.errors import UsageError
+from nomad_testkit.jobs.task_configs import CONNECT_IMAGES, tasks_of
 
 Json = Mapping[str, Any]
 _DRIVERS = ("docker", "podman", "containerd-driver")
@@ -18,7 +19,6 @@ _UNKNOWN = "0unknown0"
 """In place of a value that only the client has; it is valid in each part of a name."""
 ENVOY = "docker.io/envoyproxy/envoy"
 """The repository of Nomad's default image for sidecars and gateways. Consul chooses its tag."""
-_OF_CONNECT = ("${meta.connect.sidecar_image}", "${meta.connect.gateway_image}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,21 +41,11 @@ def named_images(job: Json) -> list[NamedImage]:
     """List the images that a job's tasks and sidecars pull from a registry that the cloud can stand in for."""
     found = []
     for group in job.get("TaskGroups") or ():
-        for task in (*(group.get("Tasks") or ()), *_proxies(group)):
+        for task in tasks_of(group):
             config = task.get("Config") or {}
             if task.get("Driver") in _DRIVERS and not config.get("load"):
                 found.append(_named(config, _values(job, group, task)))
     return [named for named in dict.fromkeys(found) if named]
-
-
-def _proxies(group: Json) -> Iterator[Json]:
-    """List the tasks that the servers add for Connect."""
-    for service in group.get("Services") or ():
-        connect = service.get("Connect") or {}
-        if connect.get("SidecarService") is not None or connect.get("Gateway") is not None:
-            task = connect.get("SidecarTask") or {}
-            config = {"image": _OF_CONNECT[0], **(task.get("Config") or {})}
-            yield {**task, "Driver": task.get("Driver") or "docker", "Config": config}
 
 
 def _values(job: Json, group: Json, task: Json) -> dict[str, str]:
@@ -77,7 +67,7 @@ def _filled(text: str, values: Mapping[str, str]) -> str:
 
 def _named(config: Json, values: Mapping[str, str]) -> NamedImage | None:
     written = str(config.get("image") or "")
-    if written in _OF_CONNECT:
+    if written in CONNECT_IMAGES:
         return NamedImage(ENVOY, None)
     name = re.sub(r"^(docker|https)://", "", _filled(written, values))
     if _UNKNOWN in re.split("[/:@]", name)[0] and ("/" in name or name.startswith(_UNKNOWN)):

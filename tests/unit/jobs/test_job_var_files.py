@@ -4,9 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from nomad_testkit.jobs.var_files import is_job_var_file
+from nomad_testkit.jobs.var_files import declared_by, job_variables_in
 
 BOTH = 'tag = "1"\nreplicas = 2\n'
+
+
+def is_job_var_file(file: Path, jobs: list[Path]) -> bool:
+    return bool(job_variables_in(file, declared_by(jobs)))
 
 
 @pytest.fixture

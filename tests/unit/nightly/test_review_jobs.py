@@ -7,6 +7,7 @@ import pytest
 from support.commits import commit_all, save
 
 from nomad_testkit.errors import UsageError
+from nomad_testkit.jobs import parsing
 from nomad_testkit.nightly.night import ExampleRun
 from nomad_testkit.nightly.preflight import preflight
 from nomad_testkit.nightly.request import Places, Request
@@ -42,7 +43,7 @@ def converted(_, source, __, var_files):
 def _repository(tmp_path, monkeypatch):
     (tmp_path / "team").mkdir()
     monkeypatch.chdir(tmp_path / "team")
-    monkeypatch.setattr(job_inputs, "convert", converted)
+    monkeypatch.setattr(parsing, "convert", converted)
     monkeypatch.setattr(job_inputs, "get_agent", lambda *_, **__: type("Agent", (), {"path": None}))
     save(FILES)
     commit_all(Path())
