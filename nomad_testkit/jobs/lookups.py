@@ -234,7 +234,26 @@ def _tasks(spec: Json) -> Iterator[Json]:
 
 
 def _all_actions(spec: Json) -> list[str]:
-    return [actions_of(template) for task in _tasks(spec) for template in task.get("Templates") or ()]
+    actions = []
+    for task in _tasks(spec):
+        actions += map(actions_of, task.get("Templates") or ())
+        actions += (_actions_of_secret(task, block) for block in task.get("Secrets") or ())
+    return actions
+
+
+def _actions_of_secret(task: Json, block: Json) -> str:
+    """Return the template that reads the items of a `secret` block which its task uses; empty for a plugin's."""
+    name, path = block.get("Name") or "", block.get("Path") or ""
+    items = re.findall(rf"\$\{{secret\.{re.escape(name)}\.([^}}]+)\}}", json.dumps(task))
+    match block.get("Provider"):
+        case "vault":
+            function, values = "secret", ".Data.data"
+        case "nomad":
+            function, values = "nomadVar", "."
+        case _:
+            return ""
+    reads = " ".join(f'{{{{ index {values} "{item}" }}}}' for item in items)
+    return f'{{{{ with {function} "{path}" }}}} {reads}'
 
 
 def actions_of(template: Json) -> str:

@@ -52,7 +52,8 @@ vault {{
 }}
 """
 _UNREACHED = "Nomad has not reached Vault; the security groups must allow outbound TCP 8200"
-_SECRET = re.compile(rf"({'|'.join(_MOUNTS)})/data/[^?]*[^?/]")
+_SECRET = re.compile(r"(?P<mount>[^/?]+)/data/[^?]*[^?/]")
+_VERSION_2 = {"type": "kv", "options": {"version": "2"}}
 
 
 class Vault:
@@ -70,14 +71,22 @@ class Vault:
         """The URL at which hosts reach it."""
 
     def write(self, path: str, /, **values: object) -> None:
-        """Write a secret at the path that a template reads. Raises UsageError and AgentApiError."""
-        if not _SECRET.fullmatch(path):
+        """Write a secret at MOUNT/data/PATH, as a template reads it. Raises UsageError and AgentApiError.
+
+        A mount that does not exist becomes a KV version 2 store.
+        """
+        if not (parts := _SECRET.fullmatch(path)):
             raise UsageError(
-                f"found the path {path!r}, expected one below secret/data/ or kv/data/, as a template names it, such "
-                "as secret/data/default/JOB/config"
+                f"found the path {path!r}, expected MOUNT/data/PATH, as a template names it, such as "
+                "secret/data/default/JOB/config"
             )
         if not values:
             raise UsageError(f'found no value for {path}, expected at least one, such as password="…"')
+        mounted = self.request("GET", "sys/mounts")["data"].get(f"{parts['mount']}/")
+        if mounted is None:
+            _mount_store(self, parts["mount"])
+        elif (mounted.get("options") or {}).get("version") != "2":
+            raise UsageError(f"{path} is not in a KV version 2 store; write to that mount with `request`")
         self.request("POST", path, {"data": values})
 
     def allow(self, *paths: str) -> None:
@@ -135,7 +144,7 @@ def _follow_keys(cluster: Cluster, vault: Vault, trusted: list[str]) -> None:
 
 def _trust(vault: Vault) -> None:
     """Let Vault accept the identities of Nomad's tasks."""
-    vault.request("POST", "sys/mounts/kv", {"type": "kv", "options": {"version": "2"}})
+    _mount_store(vault, "kv")
     vault.request("POST", f"sys/auth/{_AUTH}", {"type": "jwt"})
     role = {
         "role_type": "jwt",
@@ -153,12 +162,16 @@ def _trust(vault: Vault) -> None:
     )
     vault.allow(*(f"{mount}/data/{own}{below}" for mount in _MOUNTS for below in ("", "/*")))
 
+
+def _mount_store(vault: Vault, mount: str) -> None:
+    vault.request("POST", f"sys/mounts/{mount}", _VERSION_2)
+
     @pending_on(AgentApiError)  # a new mount refuses requests for a moment
     def upgraded() -> Ok[None]:
-        vault.request("GET", "kv/config")
+        vault.request("GET", f"{mount}/config")
         return Ok(None)
 
-    wait_until("Vault to mount kv", upgraded, deadline=Deadline.after(WITHIN))
+    wait_until(f"Vault to mount {mount}", upgraded, deadline=Deadline.after(WITHIN))
 
 
 def _pem(key: Mapping[str, str]) -> str:

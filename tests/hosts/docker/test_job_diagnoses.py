@@ -102,12 +102,15 @@ def test_each_mistake_is_named(nomad_cluster: Cluster, tmp_path: Path, request: 
 def test_a_missing_secret_has_its_line_or_gets_a_placeholder(
     nomad_cluster: Cluster, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
-    reads = template('{{ with secret "kv/team/db" }}{{ .Data.data.word }}{{ end }}')
-    text = job("reader", "grep -qx 1 /local/rendered", top=BATCH, more=f"vault {{}}\n{reads}")
+    reads = template('{{ with secret "team-v2/db" }}{{ .Data.data.word }}{{ end }}')
+    block = 'secret "api" {\n provider = "vault"\n path = "kv/api"\n config {\n engine = "kv_v2"\n}\n}\n'
+    block += 'env {\n TOKEN = "${secret.api.token}"\n}\n'
+    script = "grep -qx 1 /local/rendered && env | grep -qx TOKEN=1"
+    text = job("reader", script, top=BATCH, more=f"vault {{}}\n{block}{reads}")
     written(tmp_path, {"reader": text.replace('"raw_exec"\n config {', '"docker"\n config {\n image = "team/web:1"')})
     settings = Settings(jobs=(tmp_path,))
     jobs = provided_jobs(request, nomad_cluster, settings)
-    with pytest.raises(CheckFailed, match=re.escape('nomad_vault.write("kv/data/team/db", **{"word": "VALUE"})')):
+    with pytest.raises(CheckFailed, match=re.escape('nomad_vault.write("team-v2/data/db", **{"word": "VALUE"})')):
         require_working(nomad_cluster, jobs, options=job_options(request, settings, jobs))
     require_working(nomad_cluster, jobs, options=job_options(request, replace(settings, job_placeholders=True), jobs))
 

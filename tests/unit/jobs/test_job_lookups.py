@@ -19,6 +19,11 @@ def with_template(text: str, **template: str) -> dict[str, Any]:
     return with_task(Templates=[{"EmbeddedTmpl": text, **template}])
 
 
+def with_secret_block(provider: str, path: str) -> dict[str, Any]:
+    block = {"Name": "db", "Provider": provider, "Path": path}
+    return with_task(Secrets=[block], Env={"URL": "${secret.db.user}:${secret.db.pass-word}@${secret.dbx.host}"})
+
+
 @pytest.mark.parametrize(
     ("spec", "lines"),
     [
@@ -35,6 +40,9 @@ def with_template(text: str, **template: str) -> dict[str, Any]:
             ['write("kv/data/db", **{"pw": "VALUE", "a-b": "VALUE"})'],
         ),
         (with_template('{{ with secret "pki/issue/web" "common_name=web" }}{{ end }}'), []),
+        (with_secret_block("vault", "team/db"), ['write("team/data/db", **{"user": "VALUE", "pass-word": "VALUE"})']),
+        (with_secret_block("nomad", "team/db"), ["-namespace=shop team/db user=VALUE pass-word=VALUE"]),
+        (with_secret_block("aws", "team/db"), []),
     ],
 )
 def test_each_read_has_the_line_that_provides_it(spec: dict[str, Any], lines: list[str]) -> None:

@@ -41,6 +41,13 @@ def test_wrong_secret_is_not_written(path: str, values: dict[str, int]) -> None:
     api.request.assert_not_called()
 
 
+def test_a_mount_of_another_kind_gets_no_secret() -> None:
+    api = Mock(**{"request.return_value": {"data": {"team/": {"type": "kv", "options": {"version": "1"}}}}})
+    with pytest.raises(UsageError, match="not in a KV version 2 store"):
+        Vault(api, "").write("team/data/shop", a=1)
+    assert [call.args[0] for call in api.request.mock_calls] == ["GET"]
+
+
 def test_error_hides_the_root_token() -> None:
     class Echo(QuietHandler):
         def do_GET(self) -> None:
