@@ -15,6 +15,8 @@ lazy from nomad_testkit.cluster.cluster import Cluster
 Json = Mapping[str, Any]
 
 _GIVEN_AT_RUN_TIME = re.compile(r"\$\{(?!attr\.|meta\.|node\.|NOMAD_(?!META_))([\w.-]+)\}")
+_UNKNOWN_VARIABLE = re.compile(r'There is no variable named "(\w+)"')
+_ASSIGNMENT = re.compile(r"(\w+) *=")
 
 
 def starts_from_values(spec: Json) -> bool:
@@ -24,6 +26,16 @@ def starts_from_values(spec: Json) -> bool:
         if set(_GIVEN_AT_RUN_TIME.findall(json.dumps(config))) - set(task.get("Env") or ()):
             return True
     return False
+
+
+def misses_rendered_variables(spec: Json, seen: str) -> bool:
+    """Return whether Nomad misses variables, all of which a template sets once it has the data for them."""
+    tasks = [task for group in spec["TaskGroups"] for task in group["Tasks"]]
+    texts = [
+        one.get("EmbeddedTmpl") or "" for task in tasks for one in task.get("Templates") or () if one.get("Envvars")
+    ]
+    unknown = set(_UNKNOWN_VARIABLE.findall(seen))
+    return bool(unknown) and unknown <= set(_ASSIGNMENT.findall("\n".join(texts)))
 
 
 def missing_dependencies(cluster: Cluster, spec: Json, unjudged: Sequence[Json]) -> list[str]:

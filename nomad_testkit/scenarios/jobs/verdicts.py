@@ -16,6 +16,7 @@ from nomad_testkit.operations.rollout.blame import blamed
 from nomad_testkit.results.values import value_of
 from nomad_testkit.scenarios.jobs import outages, prerequisites, stopped
 from nomad_testkit.scenarios.jobs.excuses import (
+    misses_rendered_variables,
     missing_dependencies,
     missing_rights,
     reads_computed_path,
@@ -252,7 +253,8 @@ class ProvedJobs:
             excuses = excuses if reads_computed_path(spec, refusals) else []
             missing = missing_rights(self._cluster, refusals, self._specifications.skipped_policies)
         excuses += missing
-        is_its_own_fault = row.before.cannot_run and not starts_from_values(spec)
+        depends_on_values = starts_from_values(spec) or misses_rendered_variables(spec, seen)
+        is_its_own_fault = row.before.cannot_run and not depends_on_values
         is_excused = state == FAILS and bool(excuses) and not is_its_own_fault
         if is_excused:
             row.before = Outcome(

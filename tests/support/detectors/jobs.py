@@ -398,7 +398,7 @@ def runs() -> Cases:
 
 
 def placeholders() -> Cases:
-    template = {"EmbeddedTmpl": '{{ key "shop/url" }}'}
+    template = {"EmbeddedTmpl": 'URL={{ key "shop/url" }}', "Envvars": True}
 
     def reading(outcome: Outcome, config: Any = None, **options: Any) -> Project:
         project = Project(placeholders=True, **options)
@@ -430,6 +430,9 @@ def placeholders() -> Cases:
     for name, outcome in own_faults.items():
         yield reading(outcome, {"args": ["${URL}"]}).judged(name, FAILS, change=None)
     yield reading(missing, {"command": "${PROGRAM}"}).judged("a value names its program", NOT_JUDGED, change=None)
+    unknown = 'Failed Validation: failed to parse config: Unknown variable: There is no variable named "{}".'
+    yield reading(ended(unknown.format("URL"))).judged("its template leaves a variable unset", NOT_JUDGED, change=None)
+    yield reading(ended(unknown.format("ULR"))).judged("nothing sets its variable", FAILS, change=None)
 
 
 def changes() -> Cases:
