@@ -46,15 +46,16 @@ def check_declared_cluster(review: Review, settings: Settings) -> None:
         )
         review.add("job-parser", f"{place} may not fit the jobs, which only Nomad can read: {nomad}", remedy)
         return
-    every = dict(parsed_jobs(nomad, settings))
-    jobs = {file: job for file, job in every.items() if not isinstance(job, str)}
     rendering = [folder for path in settings.jobs for folder in job_configurations(path.absolute())]
-    skipped = _check_unparsed(review, {file: job for file, job in every.items() if isinstance(job, str)}, rendering)
+    every = {file: job for file, job in parsed_jobs(nomad, settings) if not _is_rendered(file, job, rendering)}
+    jobs = {file: job for file, job in every.items() if not isinstance(job, str)}
+    skipped = _check_unparsed(review, {file: job for file, job in every.items() if isinstance(job, str)})
     skipped |= {file: "; ".join(why) for file, job in jobs.items() if (why := _why_skipped(job, settings))}
     misfits = _check_fit(review, example.file, example.declared, jobs, settings.nomad_version)
     runnable = {file: job for file, job in jobs.items() if file not in skipped}
     fitting = len(runnable.keys() - misfits)
-    review.validated.append(f"{fitting} of {counted(len(every), 'job file')} fit the clients of {place}")
+    if every:
+        review.validated.append(f"{fitting} of {counted(len(every), 'job file')} fit the clients of {place}")
     if skipped:
         what = f"a night skips {counted(len(skipped), 'job')} that a test cannot run:{_listed(review, skipped)}"
         review.add("job-needs", what, Remedy("accept them after the first night, with `nomad-testkit accept --all`"))
@@ -63,19 +64,31 @@ def check_declared_cluster(review: Review, settings: Settings) -> None:
     _check_any_runs(review, rendering, can_run=bool(runnable.keys() - without_inputs))
 
 
-def _check_unparsed(review: Review, errors: Mapping[Path, str], rendering: Sequence[Path]) -> dict[Path, str]:
+def _is_rendered(file: Path, job: Json | str, rendering: Sequence[Path]) -> bool:
+    """Return whether a file is a template of one of the Terraform configurations among the jobs."""
+    if not (isinstance(job, str) and any(map(file.absolute().is_relative_to, rendering))):
+        return False
+    with suppress(UsageError):  # the check of the jobs lists it
+        return _template_kind(read_source(file).text, file) == TERRAFORM
+    return False
+
+
+def _template_kind(text: str, file: Path) -> str | None:
+    return unrendered(text, file) or template_kind(text, file)
+
+
+def _check_unparsed(review: Review, errors: Mapping[Path, str]) -> dict[Path, str]:
     """Add the files that fail a night, and return why it skips each template."""
     templates, invalid = {}, {}
     for file, error in errors.items():
         try:
             source = read_source(file)
-            if not (kind := unrendered(source.text, file) or template_kind(source.text, file)):
+            if not (kind := _template_kind(source.text, file)):
                 source.json()
         except UsageError:  # the check of the jobs lists it
             continue
         if kind:
-            if kind != TERRAFORM or not any(map(file.absolute().is_relative_to, rendering)):
-                templates[file] = f"it is a template of {kind}"
+            templates[file] = f"it is a template of {kind}"
         elif "Unset variable" in error:  # the check of the jobs lists these
             review.note("nothing is declared for jobs with unset variables; run `init` again once these have values")
         else:

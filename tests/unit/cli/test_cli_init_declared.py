@@ -145,3 +145,12 @@ def test_a_job_in_json_that_cannot_be_read_is_listed_once():
     assert [(one["kind"], "odd.nomad.json: expected a list" in str(one)) for one in obstacles] == [
         ("job-invalid", True)
     ]
+
+
+def test_a_template_that_terraform_renders_is_not_counted_as_a_misfit():
+    rendered = {
+        "deploy/main.tf": 'resource "nomad_job" "web" { jobspec = templatefile("job.tftpl", { name = "web" }) }',
+        "deploy/job.tftpl": 'job "${name}" {\n  group "g" {\n    task "t" {\n      driver = "exec"\n    }\n  }\n}\n',
+    }
+    save(job("plain") | rendered)
+    assert "1 of 1 job file fit" in call("init").output
