@@ -234,7 +234,7 @@ def _tasks(spec: Json) -> Iterator[Json]:
 
 
 def _all_actions(spec: Json) -> list[str]:
-    actions = []
+    actions: list[str] = []
     for task in _tasks(spec):
         actions += map(actions_of, task.get("Templates") or ())
         actions += (_actions_of_secret(task, block) for block in task.get("Secrets") or ())
