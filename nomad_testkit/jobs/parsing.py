@@ -138,10 +138,10 @@ def convert(program: Path, source: JobSource, variables: Mapping[str, Any], var_
 
 
 def convert_with_values(program: Path, source: JobSource, values: str) -> Json:
-    """Convert a job in HCL or JSON without a cluster; `values` is the text of a var file. Raises as `convert`."""
+    """Convert a job in HCL without a cluster; `values` is the text of a var file. Raises as `convert`."""
     with tempfile.NamedTemporaryFile("w", prefix="nomad-testkit-", suffix=".hcl") as file:
         print(values, file=file, flush=True)
-        return source.json() or convert(program, source, {}, [file.name])
+        return convert(program, source, {}, [file.name])
 
 
 def _run(command: Sequence[str], source: JobSource, folder: Path) -> subprocess.CompletedProcess[str]:

@@ -150,6 +150,7 @@ def _sides(settings: Settings, base: BaseRequest) -> Iterator[tuple[Sequence[Pat
 def _parsed(nomad: Callable[[], Path], job: JobFile) -> JobFile:
     """Parse a job without a cluster."""
     try:
-        return replace(job, spec=convert_with_values(nomad(), read_source(job.source), job.variables))
+        source = read_source(job.source)
+        return replace(job, spec=source.json() or convert_with_values(nomad(), source, job.variables))
     except UsageError as error:
         return replace(job, obstacle=refusal(error))

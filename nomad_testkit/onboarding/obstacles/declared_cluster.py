@@ -73,7 +73,7 @@ def _is_rendered(file: Path, job: Json | str, rendering: Sequence[Path]) -> bool
     return False
 
 
-def _template_kind(text: str, file: Path) -> str | None:
+def _template_kind(text: str, file: Path) -> str:
     return unrendered(text, file) or template_kind(text, file)
 
 

@@ -50,6 +50,6 @@ def _parsed(nomad: Path, source: JobSource, variables: str) -> Json | str:
     if kind := unrendered(source.text, Path(source.label)):
         return f"it is a template of {kind}"
     try:
-        return convert_with_values(nomad, source, variables)
+        return source.json() or convert_with_values(nomad, source, variables)
     except UsageError as error:
         return str(error)
